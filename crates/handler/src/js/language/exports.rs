@@ -80,6 +80,7 @@ impl Command {
 }
 
 /// What a module exports.
+#[derive(Default)]
 pub(crate) struct Exports {
     pub commands: BTreeMap<CommandName, Command>,
     pub state_schema: Option<Rc<Schema>>,
@@ -115,17 +116,7 @@ pub(crate) fn read<'js>(
         schemas: HashMap::new(),
         document_schema: None,
     };
-    let mut exports = Exports {
-        commands: BTreeMap::new(),
-        state_schema: None,
-        entity_id_max: ENTITY_ID_DEFAULT_MAX,
-        reshape: Vec::new(),
-        reshape_names: Vec::new(),
-        unique: BTreeMap::new(),
-        query: None,
-        expires: None,
-        lifetime: Lifetime::default(),
-    };
+    let mut exports = Exports { entity_id_max: ENTITY_ID_DEFAULT_MAX, ..Exports::default() };
     let members = reader.members(namespace, &[]);
     if members.is_empty() {
         reader.problem(
@@ -146,7 +137,7 @@ pub(crate) fn read<'js>(
                 Some(list) => exports.reshape = reader.reshape_list(list),
                 None => (exports.reshape_names, exports.reshape) = reader.reshape_named(value),
             },
-            "unique" => exports.unique = reader.unique(value).unwrap_or_default(),
+            "unique" => exports.unique = reader.unique(value),
             "query" => exports.query = reader.query(value),
             "expires" => match text_of(value) {
                 Some(text) => {
@@ -229,8 +220,7 @@ impl<'js> Reader<'_, 'js> {
 
     fn commands(&mut self, value: &Value<'js>) -> BTreeMap<CommandName, Command> {
         let mut commands = BTreeMap::new();
-        let Some(object) = value.as_object().filter(|_| !value.is_array() && !value.is_function())
-        else {
+        let Some(object) = as_record(value) else {
             self.problem(&["commands"], "must be an object of commands");
             return commands;
         };
@@ -253,8 +243,7 @@ impl<'js> Reader<'_, 'js> {
 
     fn command(&mut self, name: &str, value: &Value<'js>) -> Option<Command> {
         let path = ["commands", name];
-        let Some(object) = value.as_object().filter(|_| !value.is_array() && !value.is_function())
-        else {
+        let Some(object) = as_record(value) else {
             self.problem(&path, "must be an object with `handle(state, request, context)`");
             return None;
         };
@@ -266,7 +255,7 @@ impl<'js> Reader<'_, 'js> {
         for (key, value) in self.members(object, &path) {
             let path = ["commands", name, key.as_str()];
             match key.as_str() {
-                "creates" => creates = self.creates(&value, &path).unwrap_or(creates),
+                "creates" => creates = self.creates(&value, &path),
                 "reads" => reads = self.flag(&value, &path),
                 "internal" => is_internal = self.flag(&value, &path),
                 "uses" => uses = self.uses(&value, &path),
@@ -325,7 +314,7 @@ impl<'js> Reader<'_, 'js> {
     }
 
     fn query(&mut self, value: &Value<'js>) -> Option<Json> {
-        if !value.is_object() || value.is_array() || value.is_function() {
+        if as_record(value).is_none() {
             self.problem(&["query"], "must be an object: {}, or { indexes: [[\"owner\"]] }");
             return None;
         }
@@ -398,8 +387,7 @@ impl<'js> Reader<'_, 'js> {
         value: &Value<'js>,
         path: &[&str],
     ) -> Option<BTreeMap<String, Rc<Schema>>> {
-        let Some(object) = value.as_object().filter(|_| !value.is_array() && !value.is_function())
-        else {
+        let Some(object) = as_record(value) else {
             if !value.is_undefined() {
                 self.problem(
                     path,
@@ -423,25 +411,22 @@ impl<'js> Reader<'_, 'js> {
         Some(rejects)
     }
 
-    fn creates(&mut self, value: &Value<'js>, path: &[&str]) -> Option<Creates> {
+    fn creates(&mut self, value: &Value<'js>, path: &[&str]) -> Creates {
         let word = value.as_string().and_then(|text| text.to_string().ok());
-        match (value.as_bool(), word.as_deref()) {
-            (Some(true), _) => Some(Creates::Always),
-            (Some(false), _) => Some(Creates::Never),
-            (None, Some("if-missing")) => Some(Creates::IfMissing),
-            (None, _) if value.is_undefined() => Some(Creates::Never),
-            (None, _) => {
-                self.problem(path, "must be true, false or \"if-missing\"");
-                None
-            }
+        if word.as_deref() == Some("if-missing") {
+            return Creates::IfMissing;
         }
+        if !value.is_bool() && !value.is_undefined() {
+            self.problem(path, "must be true, false or \"if-missing\"");
+        }
+        if value.as_bool() == Some(true) { Creates::Always } else { Creates::Never }
     }
 
     fn schema(&mut self, value: &Value<'js>, path: &[&str]) -> Option<Rc<Schema>> {
         if value.is_undefined() {
             return None;
         }
-        if !value.is_bool() && (!value.is_object() || value.is_array() || value.is_function()) {
+        if !value.is_bool() && as_record(value).is_none() {
             self.problem(path, "must be a JSON Schema: an object, true or false");
             return None;
         }
@@ -510,20 +495,19 @@ impl<'js> Reader<'_, 'js> {
         texts
     }
 
-    fn unique(&mut self, value: &Value<'js>) -> Option<BTreeMap<String, String>> {
-        let Some(object) = value.as_object().filter(|_| !value.is_array() && !value.is_function())
-        else {
+    fn unique(&mut self, value: &Value<'js>) -> BTreeMap<String, String> {
+        let mut functions = BTreeMap::new();
+        let Some(object) = as_record(value) else {
             self.problem(&["unique"], "must be an object: { email: (state) => state.email }");
-            return None;
+            return functions;
         };
-        let mut functions = Vec::new();
         for (name, function) in self.members(object, &["unique"]) {
             match text_of(&function) {
-                Some(text) => functions.push((name, text)),
+                Some(text) => _ = functions.insert(name, text),
                 None => self.problem(&["unique", &name], NO_FUNCTION),
             }
         }
-        Some(functions.into_iter().collect_tree())
+        functions
     }
 
     fn entity_id_max(&mut self, value: &Value<'js>) -> Option<usize> {
@@ -549,6 +533,11 @@ impl<'js> Reader<'_, 'js> {
         }
         found
     }
+}
+
+/// The value as an object, unless it is an array or a function.
+fn as_record<'v, 'js>(value: &'v Value<'js>) -> Option<&'v Object<'js>> {
+    value.as_object().filter(|_| !value.is_array() && !value.is_function())
 }
 
 /// The source of a plain function, or `None` for any other value.
