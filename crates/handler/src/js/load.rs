@@ -317,7 +317,7 @@ impl Handlers for JsHandlers {
     }
 
     fn is_suspect(&self, entity_id: &EntityId, command: &CommandName) -> bool {
-        self.pool.is_suspect(self.index, entity_id, command)
+        self.pool.slots.is_suspect(self.index, entity_id, command)
     }
 
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {

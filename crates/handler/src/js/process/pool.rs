@@ -23,7 +23,7 @@ use crate::{HandlersUnavailable, Ran, cpu};
 use parking_lot::Mutex;
 use quokka_core::execute::HandlerFaultKind;
 use quokka_core::patch::PatchError;
-use quokka_core::{CommandName, EntityId, Failure, HandlerFault, Json, Outcome, State, Work};
+use quokka_core::{Failure, HandlerFault, Json, Outcome, State, Work};
 use quokka_platform::task;
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
@@ -251,7 +251,7 @@ fn log_line(line: &str, is_quiet: bool) {
 pub(crate) struct Pool {
     start: Start,
     idle: Mutex<Vec<Worker>>,
-    pub(super) slots: Arc<Slots>,
+    pub(crate) slots: Arc<Slots>,
     shared_calls: SharedCalls,
     /// The last name assigned to a resident state.
     last_name: AtomicU64,
@@ -318,16 +318,6 @@ impl Pool {
             warn!(error = last, "cannot start a handler process");
         }
         Err(HandlersUnavailable(last))
-    }
-
-    /// Whether a command of a module is likely to hang on an entity.
-    pub(crate) fn is_suspect(
-        &self,
-        module: usize,
-        entity_id: &EntityId,
-        command: &CommandName,
-    ) -> bool {
-        self.slots.is_suspect(module, entity_id, command)
     }
 
     /// Runs a batch on one module, alone or in a call shared with other batches.

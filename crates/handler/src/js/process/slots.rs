@@ -73,6 +73,12 @@ struct Call {
     entity: EntityId,
 }
 
+impl Call {
+    fn new(module: usize, entity: &EntityId, command: &CommandName) -> Call {
+        Call { module, command: command.clone(), entity: entity.clone() }
+    }
+}
+
 /// How likely a batch is to hang, judged by its worst command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Suspicion {
@@ -176,7 +182,7 @@ impl Slots {
         let mut state = self.state.lock();
         state.history.forget(Instant::now());
         self.has_suspects.store(!state.history.commands.is_empty(), Relaxed);
-        let call = Call { module, command: command.clone(), entity: entity_id.clone() };
+        let call = Call::new(module, entity_id, command);
         state.history.suspicion(&[call]) != Suspicion::None
     }
 
@@ -188,7 +194,7 @@ impl Slots {
         command: &CommandName,
         has_failed: bool,
     ) {
-        let call = Call { module, command: command.clone(), entity: entity_id.clone() };
+        let call = Call::new(module, entity_id, command);
         let mut state = self.state.lock();
         state.history.note(call, has_failed, Instant::now());
         self.has_suspects.store(!state.history.commands.is_empty(), Relaxed);
@@ -207,11 +213,7 @@ impl Slots {
             .zip(outcomes)
             .filter(|(_, outcome)| !matches!(outcome, Outcome::NoRoom))
         {
-            let call = Call {
-                module,
-                command: task.command.clone(),
-                entity: work.entities[task.entity].id.clone(),
-            };
+            let call = Call::new(module, &work.entities[task.entity].id, &task.command);
             state.history.note(call, hangs(outcome), now);
         }
         state.history.forget(now);
@@ -342,11 +344,7 @@ fn calls(module: usize, work: &Work) -> Vec<Call> {
         tasks.map(|task| (&task.command, task.entity)).collect();
     different
         .into_iter()
-        .map(|(command, entity)| Call {
-            module,
-            command: command.clone(),
-            entity: work.entities[entity].id.clone(),
-        })
+        .map(|(command, entity)| Call::new(module, &work.entities[entity].id, command))
         .collect()
 }
 
