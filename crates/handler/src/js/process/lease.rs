@@ -1,11 +1,10 @@
 //! The exclusive use of one process for several exchanges, as a transaction needs.
 
-use super::pool::{Ended, Pool, Worker, failed, gone, overran};
+use super::pool::{Ended, Pool, Worker, gone};
 use super::protocol::{CommandItem, End, Message, frame};
 use super::slots::Slot;
 use crate::HandlersUnavailable;
 use parking_lot::Mutex;
-use quokka_core::execute::HandlerFaultKind;
 use quokka_core::transaction::Transaction;
 use quokka_core::{Outcome, Work};
 use serde::de::DeserializeOwned;
@@ -88,13 +87,11 @@ impl Lease {
                 }
                 // A callee has ended the process.
                 _ if transaction.is_halted() => return Outcome::NoRoom,
-                (_, Ended::Reported(End::Overran)) => break overran(),
-                (_, Ended::Reported(_)) => {
-                    break failed(HandlerFaultKind::Crash, "the process sent no result".into());
-                }
-                (_, Ended::Died(error)) => {
-                    warn!(error, "a handler process died");
-                    break failed(HandlerFaultKind::Crash, error);
+                (_, ended) => {
+                    if let Ended::Died(error) = &ended {
+                        warn!(error, "a handler process died");
+                    }
+                    break ended.into_failure();
                 }
             }
         };

@@ -83,6 +83,24 @@ pub(super) enum Ended {
     Died(String),
 }
 
+impl Ended {
+    /// The outcome of a command for which the process has sent none.
+    pub(super) fn into_failure(self) -> Outcome {
+        let (kind, message) = match self {
+            Ended::Reported(End::Overran) => (
+                HandlerFaultKind::TimeLimit,
+                "the handler used more CPU time than allowed, and its process was killed"
+                    .to_owned(),
+            ),
+            Ended::Reported(_) => {
+                (HandlerFaultKind::Crash, "the process sent no result".to_owned())
+            }
+            Ended::Died(error) => (HandlerFaultKind::Crash, error),
+        };
+        Outcome::Failed(Failure::HandlerFailed(HandlerFault::new(kind, message)))
+    }
+}
+
 /// Why a process has not loaded its modules.
 pub(crate) struct StartError {
     /// The file that it was loading when it died, if it got that far.
@@ -472,8 +490,8 @@ impl Pool {
                 Ended::Reported(
                     End::NeedsNewProcess | End::More | End::Paused | End::Stuck | End::Waits,
                 ) => may_keep = may_keep && outcomes.len() > before,
-                Ended::Reported(End::Overran) => {
-                    outcomes.push(overran());
+                ended @ Ended::Reported(End::Overran) => {
+                    outcomes.push(ended.into_failure());
                     deaths = 0;
                 }
                 Ended::Died(error) => {
@@ -487,7 +505,7 @@ impl Pool {
                     };
                     flush = Flush::EachCommand;
                     if deaths == 2 {
-                        outcomes.push(failed(HandlerFaultKind::Crash, error));
+                        outcomes.push(Ended::Died(error).into_failure());
                         deaths = 0;
                     }
                 }
@@ -586,14 +604,4 @@ fn encode(
 
 pub(super) fn gone() -> HandlersUnavailable {
     HandlersUnavailable("the handler pool has shut down".into())
-}
-
-/// The outcome of a command that ignored the interrupt at its time limit.
-pub(super) fn overran() -> Outcome {
-    let message = "the handler used more CPU time than allowed, and its process was killed";
-    failed(HandlerFaultKind::TimeLimit, message.into())
-}
-
-pub(super) fn failed(kind: HandlerFaultKind, message: String) -> Outcome {
-    Outcome::Failed(Failure::HandlerFailed(HandlerFault::new(kind, message)))
 }

@@ -1,11 +1,10 @@
 //! Sends a sequence of transactions to a process, and supplies the entities that it asks for.
 
-use super::pool::{Ended, Pool, failed, overran};
+use super::pool::{Ended, Pool};
 use super::protocol::{End, Message, SequenceItem};
 use super::slots::hangs;
 use crate::HandlersUnavailable;
 use crate::sequence::{Sequence, Source, Transacted};
-use quokka_core::execute::HandlerFaultKind;
 use quokka_core::transaction::{Fetched, Finished, Root};
 use quokka_core::{EntityKey, EntityType};
 use std::borrow::Cow;
@@ -67,14 +66,10 @@ impl Pool {
         if attempt.finished.is_empty() && !matches!(attempt.ended, Ended::Reported(End::Overran)) {
             attempt = self.attempt(sequence, source, false).await?;
         }
-        let outcome = match (attempt.finished.pop(), attempt.ended) {
-            (Some(result), _) => return Ok(result),
-            (None, Ended::Reported(End::Overran)) => overran(),
-            (None, Ended::Reported(_)) => {
-                failed(HandlerFaultKind::Crash, "the process sent no result".into())
-            }
-            (None, Ended::Died(error)) => failed(HandlerFaultKind::Crash, error),
-        };
+        if let Some(result) = attempt.finished.pop() {
+            return Ok(result);
+        }
+        let outcome = attempt.ended.into_failure();
         // The failure may depend on any entity that the process had.
         let mut used: Vec<EntityKey> = sequence.roots.iter().map(|it| it.entity.clone()).collect();
         for (entity_type, entity) in &sequence.setup.entities {
