@@ -159,20 +159,13 @@ impl SchemaNode<'_> {
         let mut parts = Vec::new();
         for part in self.parts.iter().map(|part| &self.integers.parts[*part]) {
             let named = part.properties.get(name);
-            let by_pattern = part
-                .patterns
-                .iter()
-                .filter(|(pattern, _)| pattern.is_match(name))
-                .map(|(_, parts)| parts);
-            let before = parts.len();
             let mut is_named = named.is_some();
             parts.extend(named.into_iter().flatten());
-            for matching in by_pattern {
+            for (_, matching) in part.patterns.iter().filter(|(it, _)| it.is_match(name)) {
                 is_named = true;
                 parts.extend(matching);
             }
             if !is_named {
-                parts.truncate(before);
                 parts.extend(&part.other_members);
             }
         }

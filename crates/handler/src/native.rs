@@ -471,9 +471,7 @@ fn default_version<'p>(parts: impl Iterator<Item = &'p str>) -> String {
         hash.update(part);
         hash.update([0]);
     }
-    let mut version = data_encoding::HEXLOWER.encode(&hash.finalize());
-    version.truncate(16);
-    version
+    data_encoding::HEXLOWER.encode(&hash.finalize()[..8])
 }
 
 #[cfg(test)]

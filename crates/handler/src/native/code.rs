@@ -170,7 +170,7 @@ impl Code {
             decision => return Ok(decision),
         };
         let writes = |name: &CommandName| self.commands.get(name).is_some_and(|one| !one.reads);
-        let tasks = context.checked_tasks(&self.entity_type, writes).map_err(exception)?;
+        let tasks = context.checked_tasks(writes).map_err(exception)?;
         let mut after = Vec::new();
         if let Change::Whole(state) = &state {
             check(self.state.as_ref(), state, Failure::StateInvalid)?;

@@ -64,7 +64,6 @@ impl<'a> Context<'a> {
     /// Validates the tasks that the handler has set and cancelled, and encodes them for the event.
     pub(super) fn checked_tasks(
         &self,
-        entity_type: &EntityType,
         writes: impl Fn(&CommandName) -> bool,
     ) -> Result<Option<Json>, String> {
         let (named, calls) = (self.tasks.borrow(), self.unnamed_calls.borrow());
@@ -75,7 +74,8 @@ impl<'a> Context<'a> {
             unnamed: (!calls.is_empty()).then(|| Json::trusted(format!("[{}]", calls.join(",")))),
             cancels_all: self.cancels_all.get(),
         };
-        requested.into_field((entity_type, self.entity_id()), self.command_id(), self.now(), writes)
+        let entity = (self.entity_type, self.entity_id());
+        requested.into_field(entity, self.command_id(), self.now(), writes)
     }
 
     /// Returns the id of the entity.

@@ -172,9 +172,7 @@ impl Sources {
                 hash.update(part);
             }
         }
-        let mut version = data_encoding::HEXLOWER.encode(&hash.finalize());
-        version.truncate(16);
-        version
+        data_encoding::HEXLOWER.encode(&hash.finalize()[..8])
     }
 }
 
