@@ -95,7 +95,7 @@ impl Rewriter<'_> {
             indexes.iter().filter_map(|index| self.names.get(&self.done[*index].file)).collect();
         parsed.complete(names, &others).map_err(wrong)?;
         let constants = self.constants(&parsed, &indexes).map_err(wrong)?;
-        let form = parsed.form(&indexes, &constants).map_err(wrong)?;
+        let form = parsed.form(&indexes, &constants);
         let kinds = self.kinds(source, &parsed, &indexes).unwrap_or_else(|reason| {
             self.may_keep.get_or_insert(format!("{file}: {reason}"));
             BTreeMap::new()

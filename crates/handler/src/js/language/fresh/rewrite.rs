@@ -347,33 +347,29 @@ impl Parsed {
 
     /// Generates the function. `indexes` has the index of each imported file, and `constants` the
     /// exports that are never reassigned.
-    pub(super) fn form(
-        &self,
-        indexes: &[usize],
-        constants: &BTreeSet<String>,
-    ) -> Result<Form, String> {
-        let quoted = |text: &str| serde_json::to_string(text).map_err(|error| error.to_string());
+    pub(super) fn form(&self, indexes: &[usize], constants: &BTreeSet<String>) -> Form {
+        let quoted = |text: &str| serde_json::Value::from(text).to_string();
         let mut text = format!("(function({OWN}i){{");
         for (number, index) in indexes.iter().enumerate() {
             let _ = write!(text, "const {OWN}{number}={OWN}i({index});");
         }
         for (number, name, local) in &self.names {
-            let _ = write!(text, "const {{{}:{local}}}={OWN}{number};", quoted(name)?);
+            let _ = write!(text, "const {{{}:{local}}}={OWN}{number};", quoted(name));
         }
         for (number, local) in &self.namespaces {
             let _ = write!(text, "const {local}={OWN}{number};");
         }
-        let shift = u32::try_from(text.chars().count()).map_err(|error| error.to_string())?;
+        let shift = text.chars().count() as u32;
         text.push_str(&self.body);
         text.push_str("\n;return{__proto__:null");
         for (name, origin) in &self.exports {
             let value = match origin {
                 Origin::Local(local) => local.clone(),
-                Origin::From(number, name) => format!("{OWN}{number}[{}]", quoted(name)?),
+                Origin::From(number, name) => format!("{OWN}{number}[{}]", quoted(name)),
                 Origin::All(number) => format!("{OWN}{number}"),
             };
             let is_constant = constants.contains(name);
-            let name = quoted(name)?;
+            let name = quoted(name);
             let _ = if is_constant {
                 write!(text, ",{name}:{value}")
             } else {
@@ -381,7 +377,7 @@ impl Parsed {
             };
         }
         text.push_str("}})");
-        Ok(Form { text, shift })
+        Form { text, shift }
     }
 }
 
