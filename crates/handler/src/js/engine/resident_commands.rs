@@ -18,7 +18,7 @@ use crate::js::language::module::Module;
 use crate::js::large::record::{Changes, Recorder, Recording};
 use crate::js::large::residents::Resident;
 use crate::js::process::protocol::Keep;
-use crate::js::values::{Key, Writer, Written, to_js};
+use crate::js::values::{Key, Written};
 use crate::schema::check;
 use quokka_core::{Change, EntityId, Failure, Json, Outcome, State, Work};
 use rquickjs::{Error, Object, Persistent, Value};
@@ -128,9 +128,7 @@ impl<'js> Session<'_, 'js> {
         {
             return Ok(None);
         }
-        let root = to_js(self.ctx, text, self.module.integers().map(Integers::root))
-            .map_err(|error| self.engine_failure(error))?;
-        let Some(root) = root.into_object() else { return Ok(None) };
+        let Some(root) = self.read_state(text)?.into_object() else { return Ok(None) };
         let resident = Resident {
             entity: call.entity_id.clone(),
             token: None,
@@ -348,18 +346,7 @@ impl<'js> Session<'_, 'js> {
         &self,
     ) -> impl FnMut(&mut String, Value<'js>, Key<'_>, usize) -> Written<bool> + use<'_, 'js> {
         let is_overrun = || self.shared.is_overrun();
-        move |out, value, key, depth| {
-            let unwrap = self.unwrap.as_ref();
-            Writer {
-                unbox: &self.prelude.unbox,
-                plain: &self.prelude.plain,
-                unwrap,
-                out,
-                bytes_max: self.bytes_max,
-                is_overrun: &is_overrun,
-            }
-            .value(value, key, depth)
-        }
+        move |out, value, key, depth| self.writer(out, &is_overrun).value(value, key, depth)
     }
 
     /// Serializes a resident state.

@@ -236,7 +236,7 @@ impl<'a, 'js> Session<'a, 'js> {
         Ok((exports, self.read_state(state)?))
     }
 
-    fn read_state(&mut self, text: &Json) -> Result<Value<'js>, Failure> {
+    pub(super) fn read_state(&mut self, text: &Json) -> Result<Value<'js>, Failure> {
         to_js(self.ctx, text, self.module.integers().map(Integers::root))
             .map_err(|error| self.engine_failure(error))
     }
@@ -510,20 +510,23 @@ impl<'a, 'js> Session<'a, 'js> {
         Ok(Decision::Reject { rejection })
     }
 
+    /// A serializer with the command's size limit.
+    pub(super) fn writer<'w>(
+        &'w self,
+        out: &'w mut String,
+        is_overrun: &'w dyn Fn() -> bool,
+    ) -> Writer<'w, 'js> {
+        let Prelude { unbox, plain, .. } = &self.prelude;
+        let unwrap = self.unwrap.as_ref();
+        Writer { unbox, plain, unwrap, out, bytes_max: self.bytes_max, is_overrun }
+    }
+
     /// Serializes a document that the handler produced.
     pub(super) fn write(&mut self, value: Value<'js>, document: Document) -> Result<Json, Failure> {
         let mut text = String::new();
         let is_overrun = || self.shared.is_overrun();
-        let unwrap = self.unwrap.as_ref();
-        let mut writer = Writer {
-            unbox: &self.prelude.unbox,
-            plain: &self.prelude.plain,
-            unwrap,
-            out: &mut text,
-            bytes_max: self.bytes_max,
-            is_overrun: &is_overrun,
-        };
-        let error = match writer.document(value) {
+        let written = self.writer(&mut text, &is_overrun).document(value);
+        let error = match written {
             Ok(()) => return Ok(Json::trusted(text)),
             Err(WriteError::Overrun) => return Err(self.overrun()),
             Err(WriteError::Engine(error)) => return Err(self.engine_failure(error)),
