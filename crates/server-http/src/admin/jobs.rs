@@ -66,12 +66,9 @@ pub(crate) async fn start(
 ) -> HttpResult {
     let names = ["dry_run", "retry", "internal", "after", "resume"];
     let [dry_run, retry, internal, after, resumes] = request::parameters(parts.uri.query(), names)?;
-    let flag = |name, value: Option<&str>| {
-        let invalid = |_| Problem::invalid_query(name, format!("{name} must be true or false"));
-        value.map_or(Ok(false), |text| text.parse().map_err(invalid))
-    };
-    let (is_dry, retry) = (flag("dry_run", dry_run.as_deref())?, flag("retry", retry.as_deref())?);
-    if flag("resume", resumes.as_deref())? {
+    let is_dry = request::flag("dry_run", dry_run.as_deref())?;
+    let retry = request::flag("retry", retry.as_deref())?;
+    if request::flag("resume", resumes.as_deref())? {
         if is_dry || retry {
             return Err(Problem::invalid_query("resume", "resume excludes dry_run and retry"));
         }
@@ -90,7 +87,7 @@ pub(crate) async fn start(
     let options = JobOptions::parse(&text).map_err(Problem::invalid_request)?;
     shared.confirm_code(Instant::now()).await?;
     let app = &shared.app;
-    check(app, access, &options, flag("internal", internal.as_deref())?)?;
+    check(app, access, &options, request::flag("internal", internal.as_deref())?)?;
     let failed = |error| match error {
         JobError::Invalid(reason) => Problem::invalid_request(reason),
         JobError::Store(error) if is_dry => Problem::store(error),

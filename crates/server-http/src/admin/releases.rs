@@ -64,11 +64,8 @@ pub(crate) async fn turn_off(
     access: &Access,
     parts: &Parts,
 ) -> HttpResult {
-    let dry_run = match request::parameters(parts.uri.query(), ["dry_run"])?[0].as_deref() {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(_) => return Err(Problem::invalid_query("dry_run", "dry_run must be true or false")),
-    };
+    let [dry_run] = request::parameters(parts.uri.query(), ["dry_run"])?;
+    let dry_run = request::flag("dry_run", dry_run.as_deref())?;
     let service = enabled(shared, address, access)?;
     if dry_run {
         return run_dry(shared, parts, 0, service.turn_off(true)).await;

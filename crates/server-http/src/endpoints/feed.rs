@@ -172,14 +172,9 @@ fn query(types: &Types<'_>, access: &Access, text: Option<&str>) -> Result<Query
         Some("now") => Since::Now,
         Some(token) => Since::Token(token.to_owned()),
     };
-    let flag = |name: &str, value: Option<&str>| match value {
-        None | Some("false") => Ok(false),
-        Some("true") => Ok(true),
-        Some(_) => Err(Problem::invalid_query(name, format!("{name} must be true or false"))),
-    };
-    let rejected =
-        if flag("rejected", rejected.as_deref())? { Rejected::Shown } else { Rejected::LeftOut };
-    let erased = flag("erased", erased.as_deref())?;
+    let shows_rejected = request::flag("rejected", rejected.as_deref())?;
+    let rejected = if shows_rejected { Rejected::Shown } else { Rejected::LeftOut };
+    let erased = request::flag("erased", erased.as_deref())?;
     let order = reads::parse_order(order.as_deref())?;
     if order == Order::Descending && timeout.is_some() {
         let detail = "timeout cannot be used with order=desc";

@@ -375,6 +375,12 @@ pub(crate) fn pairs(query: Option<&str>) -> Result<Vec<(String, String)>, Proble
     pairs.map(pair).collect()
 }
 
+/// Parses a parameter that is `true` or `false`, and false by default.
+pub(crate) fn flag(name: &str, value: Option<&str>) -> Result<bool, Problem> {
+    let invalid = |_| Problem::invalid_query(name, format!("{name} must be true or false"));
+    value.map_or(Ok(false), |text| text.parse::<bool>().map_err(invalid))
+}
+
 /// Parses `limit`: 1 to 1000, and 100 by default.
 pub(crate) fn limit(value: Option<&str>) -> Result<usize, Problem> {
     let Some(text) = value else { return Ok(100) };
