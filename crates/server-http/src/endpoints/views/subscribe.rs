@@ -6,17 +6,17 @@
 use super::live_query::LiveQuery;
 use super::page::QueryText;
 use super::query_syntax;
-use crate::protocol::{EventStream, Gone, HEARTBEAT, HttpResult, Problem};
+use crate::protocol::{Body, EventStream, HEARTBEAT, HttpResult, Problem};
 use crate::state::{Account, Charge, Purpose, Shared};
-use crate::transport::{Client, Outgoing, Watch};
+use crate::transport::{Client, Outgoing};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
+use hyper::Response;
 use hyper::http::request::Parts;
 use quokka_platform::access::Access;
 use std::any::Any;
 use std::future::ready;
-use std::pin::pin;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
@@ -35,14 +35,7 @@ pub(super) async fn follow(
     // The client gets the error of a query when it reconnects.
     let events = results(shared, query, admission).await?;
     let events = events.filter_map(|event| ready(event.ok().map(|event| [Bytes::new(), event])));
-    let subscriber = Subscriber::new(shared, access, parts);
-    let (stop, idle_timeout) = (shared.stop.clone(), shared.app.options.idle_timeout);
-    Ok(EventStream::respond(stop, idle_timeout, |client| async move {
-        // The response of a query that keeps failing is truncated.
-        if matches!(subscriber.send_all(&client, events).await, Ok(Ending::Closed)) {
-            client.end().await;
-        }
-    }))
+    Ok(respond(shared, access, parts, events, EndOfEvents::Truncates))
 }
 
 /// What a subscription needs before its query is parsed.
@@ -107,54 +100,49 @@ pub(super) async fn results(
     Ok(stream::iter([Ok(first)]).chain(changes).boxed())
 }
 
-/// Why nothing more is sent.
-pub(super) enum Ending {
-    /// The client has left, its access has ended, or the node shuts down.
-    Closed,
-    /// There are no more events.
-    Exhausted,
+/// What it means for a response if its events end.
+#[derive(Clone, Copy)]
+pub(super) enum EndOfEvents {
+    /// Each query has reported its problem as an event.
+    Completes,
+    /// The query keeps failing, and no event says so.
+    Truncates,
 }
 
-/// The client of one response.
-pub(super) struct Subscriber {
-    shared: Arc<Shared>,
-    access: Access,
-    watch: Watch,
-}
-
-impl Subscriber {
-    pub(super) fn new(shared: &Arc<Shared>, access: &Access, parts: &Parts) -> Subscriber {
-        Subscriber {
-            shared: shared.clone(),
-            access: access.clone(),
-            watch: Client::of(parts).watch(),
-        }
-    }
-
-    /// Sends events and heartbeats. An event has two parts, so that the second can be shared.
-    pub(super) async fn send_all(
-        &self,
-        client: &EventStream,
-        events: impl Stream<Item = [Bytes; 2]>,
-    ) -> Result<Ending, Gone> {
-        let mut events = pin!(events);
+/// Sends events and heartbeats, until the client leaves, its access ends, or the node shuts down.
+/// An event has two parts, so that the second can be shared.
+pub(super) fn respond(
+    shared: &Shared,
+    access: &Access,
+    parts: &Parts,
+    events: impl Stream<Item = [Bytes; 2]> + Send + 'static,
+    end: EndOfEvents,
+) -> Response<Body> {
+    let (stop, access, watch) = (shared.stop.clone(), access.clone(), Client::of(parts).watch());
+    EventStream::respond(stop.clone(), shared.app.options.idle_timeout, move |client| async move {
+        let mut events = Box::pin(events);
         loop {
             let [head, rest] = tokio::select! {
                 biased;
-                () = self.shared.stop.cancelled() => return Ok(Ending::Closed),
-                () = self.access.ended() => return Ok(Ending::Closed),
-                event = events.next() => match event {
-                    Some(event) => event,
-                    None => return Ok(Ending::Exhausted),
+                () = stop.cancelled() => break,
+                () = access.ended() => break,
+                event = events.next() => match (event, end) {
+                    (Some(event), _) => event,
+                    (None, EndOfEvents::Completes) => break,
+                    (None, EndOfEvents::Truncates) => return,
                 },
-                () = self.watch.left() => return Ok(Ending::Closed),
+                () = watch.left() => break,
                 () = sleep(HEARTBEAT) => [Bytes::new(), Bytes::from_static(b": still here\n\n")],
             };
-            if self.access.has_ended() {
-                return Ok(Ending::Closed);
+            if access.has_ended() {
+                break;
             }
-            client.send(head).await?;
-            client.send(rest).await?;
+            if client.send(head).await.is_err() || client.send(rest).await.is_err() {
+                return;
+            }
         }
-    }
+        // Release the queries before waiting for a slow client.
+        drop(events);
+        client.end().await;
+    })
 }

@@ -4,12 +4,10 @@
 
 use super::live_query::LiveQuery;
 use super::page::{QueryText, queryable, view_in};
-use super::subscribe::{Admission, Results, Subscriber, results};
+use super::subscribe::{Admission, EndOfEvents, Results, respond, results};
 use super::wait::unknown_view;
 use crate::policy::{ClientAddress, Types};
-use crate::protocol::{
-    Code, EventStream, HttpResult, Media, Problem, RequestBody, RequestId, request,
-};
+use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, RequestId, request};
 use crate::routes::{Endpoint, Match};
 use crate::state::{Account, Shared};
 use bytes::Bytes;
@@ -80,13 +78,7 @@ pub(crate) async fn watch(
     });
     let connected = [Bytes::new(), Bytes::from_static(b": connected\n\n")];
     let events = stream::iter([connected]).chain(stream::select_all(each));
-    let subscriber = Subscriber::new(shared, access, parts);
-    let (stop, idle_timeout) = (shared.stop.clone(), shared.app.options.idle_timeout);
-    Ok(EventStream::respond(stop, idle_timeout, |client| async move {
-        if subscriber.send_all(&client, events).await.is_ok() {
-            client.end().await;
-        }
-    }))
+    Ok(respond(shared, access, parts, events, EndOfEvents::Completes))
 }
 
 fn parse(body: &[u8]) -> Result<Vec<Wanted>, Problem> {
