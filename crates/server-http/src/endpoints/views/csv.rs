@@ -4,7 +4,8 @@
 //! incomplete.
 
 use super::page::{Page, Results, too_many_queries};
-use super::render::{self, FUNCTIONS};
+use super::query_syntax::FUNCTIONS;
+use super::render;
 use crate::protocol::{EventStream, HttpResult, Problem, body, uncached, with_headers};
 use crate::state::{App, Shared};
 use crate::transport::Outgoing;

@@ -19,6 +19,13 @@ use quokka_views::sink::query::{
 pub(super) const TOKEN: &str = "s_";
 /// The fields of a group other than its grouping columns.
 pub(super) const AGGREGATES: [&str; 5] = ["count", "sum", "avg", "min", "max"];
+/// The aggregate functions with their names, in the order of a response.
+pub(super) const FUNCTIONS: [(Aggregate, &str); 4] = [
+    (Aggregate::Sum, "sum"),
+    (Aggregate::Average, "avg"),
+    (Aggregate::Smallest, "min"),
+    (Aggregate::Largest, "max"),
+];
 /// Limits on the sort or grouping columns, aggregates and search words of a query. Each of them
 /// costs the database time and memory.
 const ORDER_MAX: usize = 8;
@@ -387,13 +394,7 @@ fn column(fields: &mut Fields, parameter: &str, name: &str) -> Result<(usize, Ki
 }
 
 fn aggregate_named(name: &str) -> Option<Aggregate> {
-    Some(match name {
-        "sum" => Aggregate::Sum,
-        "avg" => Aggregate::Average,
-        "min" => Aggregate::Smallest,
-        "max" => Aggregate::Largest,
-        _ => return None,
-    })
+    FUNCTIONS.into_iter().find(|(_, known)| *known == name).map(|(function, _)| function)
 }
 
 /// Splits a sort term into its name and whether it is descending.

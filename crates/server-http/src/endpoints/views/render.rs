@@ -1,6 +1,6 @@
 //! Renders rows, documents and groups as JSON.
 
-use super::query_syntax::AGGREGATES;
+use super::query_syntax::{AGGREGATES, FUNCTIONS};
 use crate::endpoints::reads;
 use quokka_core::json::write_string;
 use quokka_core::{EntityId, EntityType};
@@ -11,16 +11,8 @@ use quokka_views::query::index_or_scan::Select;
 use quokka_views::query::scan::ScanPage;
 use quokka_views::query::warning::Warning;
 use quokka_views::rows::merge::Document;
-use quokka_views::sink::query::{Aggregate, Field, Group};
+use quokka_views::sink::query::{Field, Group};
 use std::fmt::Write;
-
-/// The aggregate functions with their names, in the order of a response.
-pub(super) const FUNCTIONS: [(Aggregate, &str); 4] = [
-    (Aggregate::Sum, "sum"),
-    (Aggregate::Average, "avg"),
-    (Aggregate::Smallest, "min"),
-    (Aggregate::Largest, "max"),
-];
 
 /// The typical size of the field names and punctuation of an item.
 const ITEM_BYTES: usize = 128;
