@@ -134,10 +134,7 @@ impl Media {
 pub(crate) fn check_size(uri: &Uri, headers: &HeaderMap, max: usize) -> Result<(), Problem> {
     let uri = uri.path_and_query().map_or(0, |path| path.as_str().len());
     if uri > max {
-        return Err(Problem::new(
-            Code::UriTooLong,
-            "the path and query exceed the server's size limit",
-        ));
+        return Err(Problem::uri_too_long());
     }
     let headers: usize = headers
         .iter()

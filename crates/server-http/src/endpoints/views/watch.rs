@@ -108,8 +108,7 @@ impl Request {
     fn admit(&self, wanted: &Wanted) -> Result<Admission, Problem> {
         let (path, query) = match wanted {
             Wanted::Path(path) if path.len() > self.shared.app.options.header_bytes_max => {
-                let detail = "the path and query exceed the server's size limit";
-                return Err(Problem::new(Code::UriTooLong, detail));
+                return Err(Problem::uri_too_long());
             }
             Wanted::Path(path) => split_query(path),
             Wanted::Find(body) => ("", Some(body.as_str())),

@@ -44,6 +44,11 @@ impl Problem {
             .with_available(path, resources.iter().copied())
     }
 
+    /// The path and query are too long.
+    pub fn uri_too_long() -> Problem {
+        Problem::new(Code::UriTooLong, "the path and query exceed the server's size limit")
+    }
+
     /// An invalid query parameter.
     pub fn invalid_query(parameter: &str, detail: impl Into<Cow<'static, str>>) -> Problem {
         Problem::new(Code::InvalidQuery, detail).with_text("parameter", parameter)

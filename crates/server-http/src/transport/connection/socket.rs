@@ -326,7 +326,7 @@ fn reason(activity: &Activity, status: StatusCode, has_line: bool) -> Problem {
             "the request headers exceed the server's limit on size or number",
         ),
         StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE | StatusCode::URI_TOO_LONG => {
-            Problem::new(Code::UriTooLong, "the path and query exceed the server's size limit")
+            Problem::uri_too_long()
         }
         _ => Problem::new(
             Code::MalformedHttp,
