@@ -55,14 +55,6 @@ pub enum Chunk {
 pub struct Truncated;
 
 impl Body {
-    /// A body that `task` produces by sending to the other end of `chunks`.
-    pub fn made(chunks: mpsc::Receiver<Chunk>, task: tokio::task::JoinHandle<()>) -> Body {
-        Body {
-            content: Content::Streamed(Streamed { chunks, _task: AbortOnDropHandle::new(task) }),
-            guard: None,
-        }
-    }
-
     /// No bytes.
     pub fn empty() -> Body {
         Body::from(Bytes::new())
@@ -125,13 +117,14 @@ pub(crate) fn response(content: impl Into<Bytes>) -> Response<Body> {
     response
 }
 
-/// A 200 response whose body `task` streams.
+/// A 200 response whose body `task` produces by sending to the other end of `chunks`.
 pub(crate) fn streamed(
     content_type: &'static str,
     chunks: mpsc::Receiver<Chunk>,
     task: tokio::task::JoinHandle<()>,
 ) -> Response<Body> {
-    let response = Response::new(Body::made(chunks, task));
+    let content = Content::Streamed(Streamed { chunks, _task: AbortOnDropHandle::new(task) });
+    let response = Response::new(Body { content, guard: None });
     with_headers(response, [(CONTENT_TYPE, content_type), (ACCEL_BUFFERING, "no")])
 }
 

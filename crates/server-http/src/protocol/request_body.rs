@@ -110,10 +110,7 @@ async fn collect(
     if more.is_empty() {
         return Ok(first);
     }
-    let mut joined = BytesMut::with_capacity(first.len() + more.len());
-    joined.extend_from_slice(&first);
-    joined.extend_from_slice(&more);
-    Ok(joined.freeze())
+    Ok([&first[..], &more[..]].concat().into())
 }
 
 #[cfg(test)]
