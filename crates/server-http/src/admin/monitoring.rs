@@ -142,19 +142,14 @@ fn readiness(
     warnings: Vec<Reason>,
     code: Option<ServedCode>,
 ) -> HttpResult {
-    if reasons.is_empty() {
-        return json::respond(&Readiness {
-            status: "ready",
-            reasons,
-            stopped_views,
-            warnings,
-            code,
-        });
-    }
-    let stopped_views = Vec::new();
+    let is_ready = reasons.is_empty();
+    let (status, stopped_views) =
+        if is_ready { ("ready", stopped_views) } else { ("not ready", Vec::new()) };
     let mut response =
-        json::respond(&Readiness { status: "not ready", reasons, stopped_views, warnings, code })?;
-    *response.status_mut() = NOT_READY;
+        json::respond(&Readiness { status, reasons, stopped_views, warnings, code })?;
+    if !is_ready {
+        *response.status_mut() = NOT_READY;
+    }
     Ok(response)
 }
 
