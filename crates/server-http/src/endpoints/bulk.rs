@@ -135,7 +135,7 @@ pub(crate) async fn run(
             is_full.cancel();
             let _ = body_read.send(());
         };
-        tokio::join!(read, writer.run(waiting), outbox.run(made));
+        let _ = tokio::join!(read, writer.run(waiting), outbox.run(made));
     });
     let response = streamed("application/x-ndjson", sent, task);
     if parts.version == HttpVersion::HTTP_10 {
@@ -397,14 +397,8 @@ impl Reader<'_> {
     ) -> Outcome {
         let (entity_id, command_id, name) =
             (command.entity_id.clone(), command.command_id.clone(), command.name.clone());
-        match self
-            .shared
-            .app
-            .cluster
-            .router()
-            .submit(&entity_type, command, WhenFull::Wait, sender)
-            .await
-        {
+        let app = &self.shared.app;
+        match app.cluster.router().submit(&entity_type, command, WhenFull::Wait, sender).await {
             Ok(pending) => Outcome::Waiting(Box::new(Waiting {
                 pending,
                 name,
@@ -414,12 +408,8 @@ impl Reader<'_> {
             })),
             Err(error) => {
                 let key = (&entity_type, &entity_id, &command_id);
-                Outcome::Failed(commands::failed_by_name(
-                    error,
-                    key,
-                    name.as_str(),
-                    &self.shared.app.types(self.access),
-                ))
+                let types = app.types(self.access);
+                Outcome::Failed(commands::failed_by_name(error, key, name.as_str(), &types))
             }
         }
     }
@@ -435,14 +425,7 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     /// Ends when all results are written, or when the client disconnects.
-    async fn run(mut self, mut slots: mpsc::UnboundedReceiver<Slot>) {
-        let _ = self.respond_to_all(&mut slots).await;
-    }
-
-    async fn respond_to_all(
-        &mut self,
-        slots: &mut mpsc::UnboundedReceiver<Slot>,
-    ) -> Result<(), Gone> {
+    async fn run(mut self, mut slots: mpsc::UnboundedReceiver<Slot>) -> Result<(), Gone> {
         loop {
             let Slot { line, outcome, _share } = match slots.try_recv() {
                 Ok(slot) => slot,
@@ -487,13 +470,9 @@ impl Writer<'_> {
             }
             Err(error) => {
                 let key = (&entity_type, &entity_id, &command_id);
+                let types = self.app.types(self.access);
                 self.write_problem(
-                    commands::failed_by_name(
-                        error,
-                        key,
-                        name.as_str(),
-                        &self.app.types(self.access),
-                    ),
+                    commands::failed_by_name(error, key, name.as_str(), &types),
                     line,
                 );
             }
