@@ -46,6 +46,7 @@ const NAMED_SECTIONS: [&str; 8] = [
     "auth.roles",
 ];
 const DEFAULTS: &str = "the defaults";
+const TOGETHER: &str = "all layers together";
 const COMMAND_LINE: &str = "the command line";
 
 /// The settings from the command line, which are the last layer.
@@ -437,79 +438,69 @@ fn finish(mut config: Settings, layers: &[Layer]) -> Result<Settings, ConfigErro
     {
         storage.replica_url = Some(url);
     }
+    let mut conflict = |key: &str, message: String| refuse(key, TOGETHER, message);
     if storage.replica_url.is_some() && storage.url.expose().starts_with("sqlite:") {
-        let message = "is set, but storage.url is SQLite, which has no replicas".to_string();
-        refuse("storage.replica_url", "all layers together", message);
+        let message = "is set, but storage.url is SQLite, which has no replicas";
+        conflict("storage.replica_url", message.into());
     }
     if config.limits.document_max < config.limits.body_max {
         let message = format!(
             "is {}, less than limits.body_max ({}): an event must be able to hold its request",
             config.limits.document_max, config.limits.body_max
         );
-        refuse("limits.document_max", "all layers together", message);
+        conflict("limits.document_max", message);
     }
     if config.storage.retry_for > config.commands.timeout {
         let message =
-            "is longer than commands.timeout: callers would time out before the retries end"
-                .to_string();
-        refuse("storage.retry_for", "all layers together", message);
+            "is longer than commands.timeout: callers would time out before the retries end";
+        conflict("storage.retry_for", message.into());
     }
-    finish_cluster(&mut config, &mut refuse);
-    finish_traces(&mut config.traces, &mut refuse);
+    finish_cluster(&mut config, &mut conflict);
+    finish_traces(&mut config.traces, &mut conflict);
     if let Err((key, reason)) = Callers::new(&config.auth) {
-        refuse(&key, "all layers together", reason);
+        conflict(&key, reason);
     }
-    check_certificates(&config, &mut |key, message| refuse(key, "all layers together", message));
+    check_certificates(&config, &mut conflict);
     for (name, call) in &mut config.calls {
-        finish_call(call, &mut |key, message| {
-            refuse(&format!("calls.{name}.{key}"), "all layers together", message)
-        });
+        finish_call(call, &mut |key, message| conflict(&format!("calls.{name}.{key}"), message));
     }
     for (name, hook) in &mut config.hooks {
         if let Err((key, message)) = finish_hook(name, hook) {
-            refuse(&format!("hooks.{name}.{key}"), "all layers together", message);
+            conflict(&format!("hooks.{name}.{key}"), message);
         }
     }
     for (name, delivery) in &config.deliveries {
         if let Err((key, message)) = delivery.build(&config.calls) {
-            refuse(&format!("deliveries.{name}.{key}"), "all layers together", message);
+            conflict(&format!("deliveries.{name}.{key}"), message);
         }
     }
     for (name, sink) in &mut config.sinks {
-        let key = format!("sinks.{name}.url_file");
+        let key = |key: &str| format!("sinks.{name}.{key}");
         match sink.url_file.as_ref().map(|path| (path, text_file::read(path))) {
             Some(_) if !sink.url.expose().is_empty() => {
-                refuse(&key, "all layers together", "url is also set; set only one of them".into())
+                refuse(&key("url_file"), TOGETHER, "url is also set; set only one of them".into())
             }
             Some((path, Ok(url))) => {
                 if let Some(reason) = misleading::in_setting("url", &url) {
-                    refuse(&format!("sinks.{name}.url"), &path.display().to_string(), reason);
+                    refuse(&key("url"), &path.display().to_string(), reason);
                 }
                 sink.url = StorageUrl::new(url.trim());
             }
-            Some((path, Err(error))) => refuse(
-                &key,
-                "all layers together",
-                format!("{} cannot be read: {error}", path.display()),
-            ),
+            Some((path, Err(error))) => {
+                let message = format!("{} cannot be read: {error}", path.display());
+                refuse(&key("url_file"), TOGETHER, message);
+            }
             None => {}
         }
         if sink.prefix.as_deref().is_some_and(|prefix| !ranges::is_sink_prefix(prefix)) {
-            refuse(
-                &format!("sinks.{name}.prefix"),
-                "all layers together",
-                "must be 1 to 48 characters from a-z, 0-9, _ and -, starting with a letter".into(),
-            );
+            let message =
+                "must be 1 to 48 characters from a-z, 0-9, _ and -, starting with a letter";
+            refuse(&key("prefix"), TOGETHER, message.into());
         }
-        if !url::Url::parse(sink.url.expose())
-            .is_ok_and(|url| sink.kind.schemes().contains(&url.scheme()))
-        {
-            let schemes = sink.kind.schemes().join(":// or ");
-            refuse(
-                &format!("sinks.{name}.url"),
-                "all layers together",
-                format!("must be a URL that starts with {schemes}://"),
-            );
+        let schemes = sink.kind.schemes();
+        if !url::Url::parse(sink.url.expose()).is_ok_and(|url| schemes.contains(&url.scheme())) {
+            let message = format!("must be a URL that starts with {}://", schemes.join(":// or "));
+            refuse(&key("url"), TOGETHER, message);
         }
     }
     if problems.is_empty() { Ok(config) } else { Err(ConfigError(problems)) }

@@ -4,8 +4,7 @@ use crate::config::{Cluster, Election, Secret, Settings, Topology};
 use quokka_platform::text_file;
 
 /// Checks rules that span several keys of `[cluster]`, and reads the password from its file.
-pub(super) fn finish_cluster(config: &mut Settings, refuse: &mut impl FnMut(&str, &str, String)) {
-    let mut refuse = |key: &str, message: String| refuse(key, "all layers together", message);
+pub(super) fn finish_cluster(config: &mut Settings, refuse: &mut impl FnMut(&str, String)) {
     let cluster = &mut config.cluster;
     if let Some(path) = &cluster.etcd_password_file {
         match text_file::read(path) {
@@ -23,7 +22,7 @@ pub(super) fn finish_cluster(config: &mut Settings, refuse: &mut impl FnMut(&str
     if cluster.etcd_user.is_some() != cluster.etcd_password.is_some() {
         refuse("cluster.etcd_user", "a user requires a password: set both or neither".into());
     }
-    check_nodes(cluster, &mut refuse);
+    check_nodes(cluster, refuse);
     if cluster.topology == Topology::Elected && cluster.election == Election::Etcd {
         if cluster.etcd.is_empty() {
             refuse(

@@ -4,7 +4,7 @@ use super::ranges::{HEADERS, are_headers};
 use crate::config::{Secret, Traces};
 use quokka_platform::text_file;
 
-pub(super) fn finish_traces(traces: &mut Traces, refuse: &mut impl FnMut(&str, &str, String)) {
+pub(super) fn finish_traces(traces: &mut Traces, refuse: &mut impl FnMut(&str, String)) {
     let Some(path) = &traces.headers_file else { return };
     let message = match text_file::read(path) {
         Ok(_) if traces.headers.is_some() => {
@@ -17,5 +17,5 @@ pub(super) fn finish_traces(traces: &mut Traces, refuse: &mut impl FnMut(&str, &
         Ok(_) => format!("{} does not contain headers; expected {HEADERS}", path.display()),
         Err(error) => format!("{} cannot be read: {error}", path.display()),
     };
-    refuse("traces.headers_file", "all layers together", message);
+    refuse("traces.headers_file", message);
 }
