@@ -32,10 +32,6 @@ pub(in crate::config) enum Rule {
     Text(fn(&str) -> bool, &'static str),
     /// A list of such strings.
     Texts(fn(&str) -> bool, &'static str),
-    /// A list of nodes, and its description.
-    Nodes(&'static str),
-    /// Named sinks, and their description.
-    Sinks(&'static str),
     /// Named sections, and their description. [`SECTION_RULES`] has the keys of each.
     Named(&'static str),
     /// Sections that pass the check, and their description.
@@ -57,7 +53,8 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("listen", Text(is_address, "address:port, such as 127.0.0.1:9865 or 0.0.0.0:80")),
     (
         "sinks",
-        Sinks(
+        Sections(
+            are_sinks,
             "sections such as [sinks.cache], each with kind = \"redis\" or \"elasticsearch\", and url or url_file",
         ),
     ),
@@ -181,7 +178,8 @@ pub(in crate::config) const RULES: &[(&str, Rule)] = &[
     ("cluster.etcd_password_file", Text(is_given, "the path of a readable file")),
     (
         "cluster.nodes",
-        Nodes(
+        Sections(
+            are_nodes,
             "a list such as [{ id = \"node-1\", url = \"http://10.0.0.1:9865\" }], each id and each URL once",
         ),
     ),
@@ -260,12 +258,9 @@ impl fmt::Display for Rule {
             Ratio => f.write_str("a number from 0 to 1"),
             Switch => f.write_str("true or false"),
             Word(words) => write!(f, "\"{}\"", words.join("\" or \"")),
-            Text(_, words)
-            | Texts(_, words)
-            | Nodes(words)
-            | Sinks(words)
-            | Named(words)
-            | Sections(_, words) => f.write_str(words),
+            Text(_, words) | Texts(_, words) | Named(words) | Sections(_, words) => {
+                f.write_str(words)
+            }
         }
     }
 }
@@ -291,18 +286,22 @@ impl Rule {
             Texts(check, _) => value
                 .deserialize::<Vec<String>>()
                 .is_ok_and(|texts| texts.iter().all(|text| check(text))),
-            Sinks(_) => value
-                .deserialize::<BTreeMap<String, Sink>>()
-                .is_ok_and(|sinks| sinks.keys().all(|name| is_sink_name(name))),
             Named(_) => value
                 .deserialize::<BTreeMap<String, Dict>>()
                 .is_ok_and(|all| all.keys().all(|name| is_section_name(name))),
             Sections(check, _) => check(value),
-            Nodes(_) => value.deserialize::<Vec<Node>>().is_ok_and(|nodes| {
-                nodes.iter().all(|node| is_node_name(&node.id) && is_node_url(&node.url))
-            }),
         }
     }
+}
+
+fn are_sinks(value: &Value) -> bool {
+    let sinks = value.deserialize::<BTreeMap<String, Sink>>();
+    sinks.is_ok_and(|sinks| sinks.keys().all(|name| is_sink_name(name)))
+}
+
+fn are_nodes(value: &Value) -> bool {
+    let is_node = |node: &Node| is_node_name(&node.id) && is_node_url(&node.url);
+    value.deserialize::<Vec<Node>>().is_ok_and(|nodes| nodes.iter().all(is_node))
 }
 
 fn parses_as<T: DeserializeOwned>(value: &Value) -> bool {
