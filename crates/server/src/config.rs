@@ -89,7 +89,7 @@ pub struct Settings {
 }
 
 /// `[admin]`: the listener for administration endpoints.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Admin {
     /// `address:port`. If unset, `listen` serves these endpoints.
@@ -97,7 +97,7 @@ pub struct Admin {
 }
 
 /// `[http]`: access from browsers.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Http {
     /// The origins allowed to send cross-origin requests (CORS); `*` allows all.
@@ -157,7 +157,7 @@ pub struct Storage {
 }
 
 /// `[entities]`: the entity types.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entities {
     /// The directory of entity modules. If unset, the built-in examples are served.
@@ -484,13 +484,13 @@ impl Default for Settings {
     fn default() -> Settings {
         Settings {
             listen: "127.0.0.1:9865".into(),
-            admin: Admin { listen: None },
+            admin: Admin::default(),
             auth: Auth::default(),
             sinks: BTreeMap::new(),
             calls: BTreeMap::new(),
             hooks: BTreeMap::new(),
             deliveries: BTreeMap::new(),
-            http: Http { origins: Vec::new(), hosts: Vec::new() },
+            http: Http::default(),
             console: Console::default(),
             tls: Tls::default(),
             storage: Storage {
@@ -504,11 +504,7 @@ impl Default for Settings {
                 statement_timeout: Duration::from_secs(8),
                 retry_for: Duration::from_secs(2),
             },
-            entities: Entities {
-                path: None,
-                allow_retention: Vec::new(),
-                allow_expiry: Vec::new(),
-            },
+            entities: Entities::default(),
             views: Views {
                 scan_max: ROWS_DEFAULT_MAX,
                 queries_max: None,
