@@ -78,34 +78,12 @@ pub struct Compiled {
     pub views: Vec<View>,
 }
 
-/// Where the handlers come from.
-enum Origin {
-    /// A directory of JavaScript modules, or the built-in examples. These can be reloaded.
-    JavaScript,
-    /// Compiled into this binary.
-    Rust(HandlerSet, Vec<View>),
-}
-
 /// Serves until the process gets SIGTERM or SIGINT.
 pub fn serve(
     config: Settings,
     startup: Startup,
 ) -> LocalBoxFuture<'static, Result<(), ServeError>> {
-    Box::pin(open_and_run(config, startup))
-}
-
-async fn open_and_run(config: Settings, startup: Startup) -> Result<(), ServeError> {
-    quokka_handler::js::exit_if_worker();
-    install_provider();
-    refuse_open(&config).await?;
-    let store = open_store(&config).await?;
-    let origin = match startup.compiled {
-        None => Origin::JavaScript,
-        Some(Compiled { entities, views }) => {
-            Origin::Rust(build_handlers(entities, RandomKey::of(store.identity()))?, views)
-        }
-    };
-    run(config, store, origin, startup.reread, startup.ready).await
+    Box::pin(run(config, startup))
 }
 
 /// Validates entity types that are written in Rust.
@@ -131,12 +109,12 @@ fn build_handlers(entities: Vec<Entity>, random: RandomKey) -> Result<HandlerSet
 }
 
 /// Loads the active release, or else the node's own code, and creates its tables.
-async fn prepare_code(loader: &Loader, origin: Origin) -> Result<(Code, Pointer), ServeError> {
+async fn prepare_code(
+    loader: &Loader,
+    compiled: Option<HandlerSet>,
+    compiled_views: Vec<View>,
+) -> Result<(Code, Pointer), ServeError> {
     let (config, store) = (&*loader.config, &*loader.store);
-    let (compiled, compiled_views) = match origin {
-        Origin::Rust(handlers, views) => (Some(handlers), views),
-        Origin::JavaScript => (None, Vec::new()),
-    };
     let load = async || {
         let pointer = store::rules::pointer(store).await?;
         let code = match pointer.id {
@@ -219,13 +197,18 @@ fn archiver(
     Arc::new(archiver.with_removal(Arc::new(removal)))
 }
 
-async fn run(
-    config: Settings,
-    store: Arc<dyn Store>,
-    origin: Origin,
-    reread: Option<Reread>,
-    ready: Option<oneshot::Sender<Ready>>,
-) -> Result<(), ServeError> {
+async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
+    let Startup { compiled, reread, ready } = startup;
+    quokka_handler::js::exit_if_worker();
+    install_provider();
+    refuse_open(&config).await?;
+    let store = open_store(&config).await?;
+    let (compiled, compiled_views) = match compiled {
+        None => (None, Vec::new()),
+        Some(Compiled { entities, views }) => {
+            (Some(build_handlers(entities, RandomKey::of(store.identity()))?), views)
+        }
+    };
     let callers = Callers::new(&config.auth)
         .map(Arc::new)
         .map_err(|(key, reason)| ServeError::Callers { key, reason })?;
@@ -240,8 +223,8 @@ async fn run(
         store: store.clone(),
         deploys: config.handlers.deploy,
     };
-    let is_compiled = matches!(origin, Origin::Rust(..));
-    let (code, pointer) = prepare_code(&loader, origin).await?;
+    let is_compiled = compiled.is_some();
+    let (code, pointer) = prepare_code(&loader, compiled, compiled_views).await?;
     let digest = code.manifest().digest();
     let archive = open_archive(&config, &store).await?;
     let partitions = Partitions::on(
