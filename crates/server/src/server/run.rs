@@ -236,9 +236,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     .with_job_filters(store.clone(), http::job_filter);
     let watched = Watched::start(&config, &store, partitions.log())?;
     let activator = start_activator(&config, &store, &partitions, &js, pointer).await?;
-    let listener = TcpListener::bind(&config.listen)
-        .await
-        .map_err(|source| ServeError::Listen { address: config.listen.clone(), source })?;
+    let listener = bind(&config.listen).await?;
     let address = listener.local_addr()?;
     let operators = listen_for_operators(&config).await?;
     let connector = certificates.connector().clone();
@@ -422,12 +420,15 @@ fn install_metrics(config: &Settings) -> Result<PrometheusHandle, ServeError> {
     Ok(handle)
 }
 
+async fn bind(address: &str) -> Result<TcpListener, ServeError> {
+    let bound = TcpListener::bind(address).await;
+    bound.map_err(|source| ServeError::Listen { address: address.to_owned(), source })
+}
+
 /// Binds the admin listener, if `admin.listen` is set.
 async fn listen_for_operators(config: &Settings) -> Result<Option<TcpListener>, ServeError> {
     let Some(address) = &config.admin.listen else { return Ok(None) };
-    let listener = TcpListener::bind(address)
-        .await
-        .map_err(|source| ServeError::Listen { address: address.clone(), source })?;
+    let listener = bind(address).await?;
     tracing::info!(address = %listener.local_addr()?, "admin listener started");
     Ok(Some(listener))
 }
