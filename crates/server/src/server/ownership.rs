@@ -154,42 +154,19 @@ fn election(config: &Settings, own: &Member, store: &Arc<dyn Store>) -> Box<dyn 
     // One heartbeat less than a node may miss, so that a failed leader is replaced by the time its
     // shards are reassigned.
     let ttl = config.cluster.heartbeat * (cluster::HEARTBEATS_MISSED_MAX - 1);
-    match config.cluster.election {
-        config::Election::Database => {
-            Box::new(DatabaseElection::new(store.clone(), own.clone(), ttl))
-        }
-        config::Election::Etcd => etcd_election(config, own, store, ttl),
+    // Without the `etcd` feature, loading a configuration that needs it fails.
+    #[cfg(feature = "etcd")]
+    if config.cluster.election == config::Election::Etcd {
+        use quokka_engine::cluster::election::etcd::{EtcdElection, Options};
+        let settings = &config.cluster;
+        let password = settings.etcd_password.as_ref().map(|password| password.expose().to_owned());
+        return Box::new(EtcdElection::new(Options {
+            endpoints: settings.etcd.clone(),
+            user: settings.etcd_user.clone().zip(password),
+            own: own.clone(),
+            ttl,
+            log: store.identity().clone(),
+        }));
     }
-}
-
-#[cfg(feature = "etcd")]
-fn etcd_election(
-    config: &Settings,
-    own: &Member,
-    store: &Arc<dyn Store>,
-    ttl: Duration,
-) -> Box<dyn Election> {
-    use quokka_engine::cluster::election::etcd::{EtcdElection, Options};
-    let settings = &config.cluster;
-    let user = settings
-        .etcd_user
-        .clone()
-        .zip(settings.etcd_password.as_ref().map(|password| password.expose().to_owned()));
-    Box::new(EtcdElection::new(Options {
-        endpoints: settings.etcd.clone(),
-        user,
-        own: own.clone(),
-        ttl,
-        log: store.identity().clone(),
-    }))
-}
-/// Without the `etcd` feature, loading the configuration fails before this is reached.
-#[cfg(not(feature = "etcd"))]
-fn etcd_election(
-    _: &Settings,
-    own: &Member,
-    store: &Arc<dyn Store>,
-    ttl: Duration,
-) -> Box<dyn Election> {
     Box::new(DatabaseElection::new(store.clone(), own.clone(), ttl))
 }
