@@ -1,7 +1,8 @@
 //! `quokka check`: runs the checks of a startup without changing anything.
 
 use super::code::{
-    faultless_views, in_directory, js_options, load, refuse_imports, without_absent_directories,
+    faultless_views, in_directory, js_options, js_options_without_secret, load, refuse_imports,
+    without_absent_directories,
 };
 use super::error::ServeError;
 use super::hooks;
@@ -41,7 +42,7 @@ pub fn check(config: Settings) -> BoxFuture<'static, Result<String, ServeError>>
         store::check_url(config.storage.url.expose())?;
         Certificates::load(certificate_files(&config))?;
         // No handler runs, so the database's secret is not needed.
-        let options = js_options(&config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
+        let options = js_options_without_secret(&config);
         let handlers = load(&config, &options)
             .await
             .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
@@ -165,7 +166,7 @@ pub fn described<'a>(
     served: &'a Declared,
 ) -> BoxFuture<'a, Result<Described, ServeError>> {
     Box::pin(async move {
-        let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
+        let options = js_options_without_secret(config);
         let handlers = load(config, &options)
             .await
             .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
@@ -183,7 +184,7 @@ pub fn described<'a>(
 /// documents that fail.
 pub fn check_documents(config: &Settings) -> BoxFuture<'_, Result<(String, u64), ServeError>> {
     Box::pin(async move {
-        let options = js_options(config, RandomKey::of(&quokka_core::LogIdentity::new([0; 32])));
+        let options = js_options_without_secret(config);
         let handlers = load(config, &options).await?;
         let tables = store::inspect(&store_options(config)?).await?.tables;
         if tables.is_empty() {

@@ -2,7 +2,7 @@
 
 use crate::config::{Sandbox, Settings, SinkKind};
 use crate::examples;
-use quokka_core::{CollectTree, EntityType};
+use quokka_core::{CollectTree, EntityType, LogIdentity};
 use quokka_handler::js::{self, LoadError, Sources};
 use quokka_handler::retired::Retired;
 use quokka_handler::{HandlerSet, RandomKey};
@@ -25,6 +25,11 @@ pub fn js_options(config: &Settings, random: RandomKey) -> js::Options {
         dev: config.handlers.dev,
         ..js::Options::new(random)
     }
+}
+
+/// Like [`js_options`], for work that does not need the database's secret.
+pub(super) fn js_options_without_secret(config: &Settings) -> js::Options {
+    js_options(config, RandomKey::of(&LogIdentity::new([0; 32])))
 }
 
 /// Lets a node that gets its code from deploys use the settings of the project, without its files.
