@@ -49,15 +49,14 @@ pub fn check(config: Settings) -> BoxFuture<'static, Result<String, ServeError>>
         let inspection = store::inspect(&store_options(&config)?).await?;
         let tables = &inspection.tables;
         let release = active_release(&config, tables, &options).await?;
-        let mut found = String::from("the configuration and all handlers are valid");
+        let mut lines = vec![String::from("the configuration and all handlers are valid")];
         if let (None, reasons @ [_, ..]) =
             (&release, &retention::not_allowed(&config, &handlers)[..])
         {
             return Err(CodeError::refused(reasons.to_vec()).into());
         }
         if let Some((number, _)) = &release {
-            found
-                .push_str(&format!("\nrelease {number} is active and loads; files are not served"));
+            lines.push(format!("release {number} is active and loads; files are not served"));
         }
         let (handlers, views) = match release.filter(|_| config.entities.path.is_none()) {
             Some((_, Code { handlers, views })) => (handlers, views),
@@ -77,67 +76,51 @@ pub fn check(config: Settings) -> BoxFuture<'static, Result<String, ServeError>>
                 (false, false) => format!("{name}"),
             };
             let commands: Vec<String> = handlers.commands().keys().map(show).collect();
-            found.push_str(&format!(
-                "\n  {} ({}): {}",
-                handlers.entity_type(),
-                handlers.version(),
-                commands.join(", ")
-            ));
+            let (entity_type, version) = (handlers.entity_type(), handlers.version());
+            lines.push(format!("  {entity_type} ({version}): {}", commands.join(", ")));
         }
         let unfit = handlers.values().flat_map(|handlers| generated::warnings(&**handlers));
         let unfit = unfit.chain(uses_graph::hidden_rejections(&handlers));
-        for warning in
-            handlers.values().flat_map(|handlers| handlers.warnings()).cloned().chain(unfit)
-        {
-            found.push_str(&format!("\nwarning: {warning}"));
-        }
+        let lints = handlers.values().flat_map(|handlers| handlers.warnings()).cloned();
+        lines.extend(lints.chain(unfit).map(|warning| format!("warning: {warning}")));
         for view in &views {
-            found.push_str(&format!(
-                "\n  view {} ({}): from {}",
-                view.name,
-                view.version,
-                view.definition.from.join(", ")
-            ));
-            found.extend(view.warnings.iter().map(|warning| format!("\nwarning: {warning}")));
+            let from = view.definition.from.join(", ");
+            lines.push(format!("  view {} ({}): from {from}", view.name, view.version));
+            lines.extend(view.warnings.iter().map(|warning| format!("warning: {warning}")));
         }
-        found.push_str(&describe_outside(&config, &handlers)?);
-        for useless in useless_rules(&config.auth, &handlers, tables, &views) {
-            found.push_str(&format!("\n{useless}"));
-        }
-        Ok(format!("{found}\n{}", check_database(&config, &handlers, &inspection).await?))
+        lines.extend(describe_outside(&config, &handlers)?);
+        lines.extend(useless_rules(&config.auth, &handlers, tables, &views));
+        let database = check_database(&config, &handlers, &inspection).await?;
+        lines.push(database);
+        Ok(lines.join("\n"))
     })
 }
 
 /// One line for each destination of calls, each delivery, each hook and each warning about them.
-fn describe_outside(config: &Settings, handlers: &HandlerSet) -> Result<String, ServeError> {
-    let mut found = String::new();
+fn describe_outside(config: &Settings, handlers: &HandlerSet) -> Result<Vec<String>, ServeError> {
+    let mut lines = Vec::new();
     for (name, destination) in destinations(config)? {
         let options = destination.options();
         // The path may contain a secret.
         let target = options.url.as_ref().map(|url| url.origin().ascii_serialization());
         let target = target.unwrap_or_else(|| "any public address".into());
         let signed = if options.keys.is_some() { "signed" } else { "not signed" };
-        found.push_str(&format!("\n  calls to {name}: {target}, {signed}"));
+        lines.push(format!("  calls to {name}: {target}, {signed}"));
     }
     for (name, delivery) in super::deliveries::build(config)? {
         let types = Vec::from_iter(delivery.types.iter().map(|it| it.as_str())).join(", ");
-        found.push_str(&format!("\n  the delivery {name} sends {types} to {}", delivery.to));
+        lines.push(format!("  the delivery {name} sends {types} to {}", delivery.to));
         for unknown in delivery.types.iter().filter(|it| !handlers.contains_key(*it)) {
-            found.push_str(&format!(
-                "\nwarning: deliveries.{name}: there is no entity type {unknown}"
-            ));
+            lines.push(format!("warning: deliveries.{name}: there is no entity type {unknown}"));
         }
     }
     for hook in hooks::build(config)? {
         let (name, entity_type, command) = (&hook.name, &hook.entity_type, &hook.command);
-        found.push_str(&format!("\n  POST /v1/hooks/{name} runs {entity_type}.{command}"));
-        found.extend(
-            quokka_engine::hooks::warnings(&hook, handlers)
-                .iter()
-                .map(|it| format!("\nwarning: {it}")),
-        );
+        lines.push(format!("  POST /v1/hooks/{name} runs {entity_type}.{command}"));
+        let warnings = quokka_engine::hooks::warnings(&hook, handlers);
+        lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
     }
-    Ok(found)
+    Ok(lines)
 }
 
 /// The number and the code of the active release, if there is one.
