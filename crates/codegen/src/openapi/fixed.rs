@@ -287,71 +287,39 @@ fn add_for_releases(draft: &mut Draft<'_>) {
 }
 
 fn add_for_operators(draft: &mut Draft<'_>) {
-    let plain: [(&str, &str, &str, &str, &[u16]); 9] = [
-        ("GET /v1/views", "get_views", "Get the status and lag of views", "ViewsStatus", &[]),
-        ("GET /v1/cluster", "get_cluster", "List the nodes and their shards", "ClusterStatus", &[]),
-        (
-            "GET /v1/admin/archive/files",
-            "list_archived_files",
-            "List the archive files",
-            "ArchivedFiles",
-            &[],
-        ),
-        (
-            "POST /v1/admin/archive/run",
-            "run_archive",
-            "Archive old events now",
-            "ArchiveJob",
-            &[404],
-        ),
-        (
-            "POST /v1/admin/archive/verify",
-            "verify_archive",
-            "Verify all archive files",
-            "ArchiveJob",
-            &[404],
-        ),
-        (
-            "POST /v1/admin/archive/restore",
-            "restore_archive",
-            "Restore all archived events",
-            "ArchiveJob",
-            &[404],
-        ),
-        (
-            "POST /v1/admin/handlers/reload",
-            "reload_handlers",
-            "Reload changed modules",
-            "Reloaded",
-            &[404, 422],
-        ),
-        (
-            "GET /v1/admin/reshape",
-            "get_reshaping",
-            "Get the progress of migrations",
-            "Reshaping",
-            &[],
-        ),
-        (
-            "POST /v1/admin/reshape",
-            "retry_reshaping",
-            "Retry the documents that failed to migrate",
-            "Reshaping",
-            &[],
-        ),
-    ];
-    for (route, id, summary, response, problems) in plain {
-        draft.add(route, id, |it, _| {
-            it.about("admin", summary).returns(named(response)).problems(problems)
-        });
-    }
+    draft.add("GET /v1/views", "get_views", |it, _| {
+        it.about("admin", "Get the status and lag of views").returns(named("ViewsStatus"))
+    });
+    draft.add("GET /v1/cluster", "get_cluster", |it, _| {
+        it.about("admin", "List the nodes and their shards").returns(named("ClusterStatus"))
+    });
+    draft.add("GET /v1/admin/archive/files", "list_archived_files", |it, _| {
+        it.about("admin", "List the archive files").returns(named("ArchivedFiles"))
+    });
+    draft.add("POST /v1/admin/archive/run", "run_archive", |it, _| {
+        it.about("admin", "Archive old events now").returns(named("ArchiveJob")).problems(&[404])
+    });
+    draft.add("POST /v1/admin/archive/verify", "verify_archive", |it, _| {
+        it.about("admin", "Verify all archive files").returns(named("ArchiveJob")).problems(&[404])
+    });
+    draft.add("POST /v1/admin/archive/restore", "restore_archive", |it, _| {
+        it.about("admin", "Restore all archived events")
+            .returns(named("ArchiveJob"))
+            .problems(&[404])
+    });
+    draft.add("POST /v1/admin/handlers/reload", "reload_handlers", |it, _| {
+        it.about("admin", "Reload changed modules").returns(named("Reloaded")).problems(&[404, 422])
+    });
+    draft.add("GET /v1/admin/reshape", "get_reshaping", |it, _| {
+        it.about("admin", "Get the progress of migrations").returns(named("Reshaping"))
+    });
+    draft.add("POST /v1/admin/reshape", "retry_reshaping", |it, _| {
+        it.about("admin", "Retry the documents that failed to migrate").returns(named("Reshaping"))
+    });
     draft.add("GET /v1/admin/archive", "get_archive", |it, _| {
         let sizes = json!({"name": "sizes", "in": "query", "schema": {"type": "boolean"},
             "description": "Whether to measure the event tables"});
-        it.about("admin", "Get the archive status")
-            .parameter(sizes)
-            .returns(named("ArchiveStatus"))
-            .problems(&[])
+        it.about("admin", "Get the archive status").parameter(sizes).returns(named("ArchiveStatus"))
     });
     // Inline rather than a component, so that other servers' documents never mention the clock.
     let time = json!({"type": "string", "format": "date-time"});
