@@ -137,6 +137,11 @@ impl Type {
         if let Type::Choice(options) = self { options } else { std::slice::from_ref(self) }
     }
 
+    /// The union of its alternatives other than `null`.
+    pub(crate) fn without_null(&self) -> Type {
+        Type::choice(self.options().iter().filter(|option| **option != Type::Null).cloned())
+    }
+
     /// Whether it may be `null`.
     pub fn allows_null(&self) -> bool {
         self.options().iter().any(|option| matches!(option, Type::Any | Type::Null))

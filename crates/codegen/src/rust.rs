@@ -226,7 +226,7 @@ impl Printer<'_> {
         let names = columns.clone().map(|member| &member.name);
         let constants = Scope::default().take_all(names, |name| snake(name).to_uppercase());
         for (member, constant) in columns.zip(constants) {
-            let (holds, name) = (self.type_of(&without_null(&member.holds), ""), &member.name);
+            let (holds, name) = (self.type_of(&member.holds.without_null(), ""), &member.name);
             text += &format!(
                 "    pub const {constant}: Column<Self, {holds}> = Column::new({name:?});\n"
             );
@@ -299,7 +299,7 @@ impl Printer<'_> {
             fields.take_all(record.members.iter().map(|member| &member.name), identifier);
         for (member, field) in record.members.iter().zip(of_members) {
             let mut holds = self.type_of(&member.holds, &(record.name.clone() + &pascal(&field)));
-            holds = match without_null(&member.holds) {
+            holds = match member.holds.without_null() {
                 Type::Record(name) if self.recursive.contains(name.as_str()) => {
                     let is_optional = member.holds.allows_null();
                     if is_optional {
@@ -351,7 +351,7 @@ impl Printer<'_> {
             }
             Type::Record(record) => record.clone(),
             Type::Choice(_) if holds.allows_null() => {
-                match self.type_of(&without_null(holds), name) {
+                match self.type_of(&holds.without_null(), name) {
                     any if any == "Value" => any,
                     some => format!("Option<{some}>"),
                 }
@@ -395,10 +395,6 @@ impl Printer<'_> {
         self.word_enums.push((words, name.clone()));
         name
     }
-}
-
-fn without_null(holds: &Type) -> Type {
-    Type::choice(holds.options().iter().filter(|option| **option != Type::Null).cloned())
 }
 
 /// The name of a method or a field.

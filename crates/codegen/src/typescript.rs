@@ -179,8 +179,7 @@ fn view(view: &View, api: &Api, names: &mut Scope) -> (String, String) {
     let records = api.records.iter().filter(|record| record.name == document);
     let (mut columns, mut orders) = (String::new(), Vec::new());
     for column in records.flat_map(|record| &record.members).filter(|one| one.holds != Type::Any) {
-        let value =
-            Type::choice(column.holds.options().iter().filter(|one| **one != Type::Null).cloned());
+        let value = column.holds.without_null();
         columns +=
             &format!("  readonly {}?: Comparison<{}>;\n", key(&column.name), type_of(&value));
         orders.push(format!("{} | {}", quoted(&column.name), quoted(&format!("-{}", column.name))));
