@@ -299,17 +299,14 @@ impl Printer<'_> {
             fields.take_all(record.members.iter().map(|member| &member.name), identifier);
         for (member, field) in record.members.iter().zip(of_members) {
             let mut holds = self.type_of(&member.holds, &(record.name.clone() + &pascal(&field)));
-            holds = match member.holds.without_null() {
-                Type::Record(name) if self.recursive.contains(name.as_str()) => {
-                    let is_optional = member.holds.allows_null();
-                    if is_optional {
-                        format!("Option<Box<{name}>>")
-                    } else {
-                        format!("Box<{name}>")
-                    }
-                }
-                _ => holds,
-            };
+            if let Type::Record(name) = member.holds.without_null()
+                && self.recursive.contains(name.as_str())
+            {
+                holds = match member.holds.allows_null() {
+                    true => format!("Option<Box<{name}>>"),
+                    false => format!("Box<{name}>"),
+                };
+            }
             text += &comment(member.description.as_deref(), "    ");
             if field != member.name {
                 text += &format!("    #[serde(rename = {:?})]\n", member.name);
