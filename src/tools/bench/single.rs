@@ -39,10 +39,6 @@ enum Attempt {
     Unknown {
         kind: String,
     },
-    /// Connecting failed.
-    Unconnected {
-        kind: String,
-    },
 }
 
 /// Retries one request until its outcome is known or its deadline has passed.
@@ -60,7 +56,6 @@ async fn settle(load: &Load, wire: &mut Option<Wire>, request: &[u8]) -> Settled
                 may_have_happened = true;
                 (kind, None)
             }
-            Attempt::Unconnected { kind } => (kind, None),
         };
         let wait = retry_after.unwrap_or(backoff.next_delay()).min(PAUSE_MAX);
         if Instant::now() + wait >= load.give_up(may_have_happened) {
@@ -75,7 +70,9 @@ async fn attempt(load: &Load, slot: &mut Option<Wire>, request: &[u8]) -> Attemp
         Some(wire) => wire,
         None => match Wire::connect(&load.target).await {
             Ok(wire) => wire,
-            Err(error) => return Attempt::Unconnected { kind: format!("no connection: {error}") },
+            Err(error) => {
+                return Attempt::NotYet { kind: format!("no connection: {error}"), pause: None };
+            }
         },
     };
     match exchange(&mut wire, request).await {
