@@ -31,7 +31,7 @@ pub(super) struct Head {
 /// The state of the parser of a response body.
 #[derive(Debug)]
 pub(super) enum Body {
-    /// This many bytes remain.
+    /// This many bytes remain. The body is complete at 0.
     Length(usize),
     /// This many bytes of the current chunk remain.
     Chunk(usize),
@@ -41,8 +41,6 @@ pub(super) enum Body {
     ChunkHead,
     /// Trailers come next.
     Trailers,
-    /// The body is complete.
-    Done,
 }
 
 fn invalid(message: &str) -> Error {
@@ -88,7 +86,7 @@ impl Wire {
             && self.input.len() >= *left
         {
             self.input.advance(*left);
-            head.body = Body::Done;
+            *left = 0;
             return Ok(());
         }
         self.body(head).await.map(drop)
@@ -177,11 +175,9 @@ impl Body {
     ) -> Result<bool, Error> {
         loop {
             match self {
-                Body::Length(0) | Body::Done => {
-                    *self = Body::Done;
-                    return Ok(true);
-                }
-                Body::Length(left) | Body::Chunk(left) if *left > 0 => {
+                Body::Length(0) => return Ok(true),
+                Body::Chunk(0) => *self = Body::ChunkEnd,
+                Body::Length(left) | Body::Chunk(left) => {
                     if input.is_empty() {
                         return Ok(false);
                     }
@@ -190,8 +186,6 @@ impl Body {
                     input.advance(count);
                     *left -= count;
                 }
-                Body::Length(_) => *self = Body::Done,
-                Body::Chunk(_) => *self = Body::ChunkEnd,
                 Body::ChunkEnd => {
                     if input.len() < 2 {
                         return Ok(false);
@@ -215,7 +209,7 @@ impl Body {
                     let Some(end) = memchr::memmem::find(input, b"\r\n") else { return Ok(false) };
                     input.advance(end + 2);
                     if end == 0 {
-                        *self = Body::Done;
+                        *self = Body::Length(0);
                     }
                 }
             }
