@@ -41,6 +41,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 const CONNECTIONS_MAX: usize = 20_000;
 const ENTITIES_MAX: usize = 10_000_000;
+/// The maximum number of entities to verify. If there are more, the first ones are the sample.
+const CHECKED_MAX: usize = 10_000;
 
 /// The parameters of a load test.
 #[derive(Debug, Clone)]
@@ -234,14 +236,10 @@ pub(crate) fn measure(options: &Options) -> Result<(Outcome, Vec<&'static str>),
     let lag = sampling
         .map(|sampling| sampling.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
         .transpose()?;
-    let checked = verify::verify(&load)?;
+    let checked = options.entities.min(CHECKED_MAX);
+    let disagreements = verify::verify(&load, checked)?;
     let report = tally.report(started, options, lag.as_ref());
-    let outcome = Outcome {
-        report,
-        errors: tally.errors(),
-        checked: checked.checked,
-        disagreements: checked.disagreements,
-    };
+    let outcome = Outcome { report, errors: tally.errors(), checked, disagreements };
     Ok((outcome, server.into_iter().chain(generator).collect()))
 }
 

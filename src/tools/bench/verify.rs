@@ -7,8 +7,6 @@ use std::io::{Error, ErrorKind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// The maximum number of entities to verify. If there are more, the first ones are the sample.
-const CHECKED_MAX: usize = 10_000;
 const CONNECTIONS: usize = 32;
 /// How long to retry reading an entity.
 const READ_FOR: Duration = Duration::from_secs(10);
@@ -46,11 +44,6 @@ impl fmt::Display for Disagreement {
     }
 }
 
-pub(super) struct Checked {
-    pub checked: usize,
-    pub disagreements: Vec<Disagreement>,
-}
-
 fn get(target: &Target, path: &str) -> Vec<u8> {
     format!("GET {}{path} HTTP/1.1\r\n{}\r\n", target.base, target.greeting).into_bytes()
 }
@@ -76,9 +69,8 @@ fn reason(error: &Error) -> String {
     }
 }
 
-/// Reads the entities back and compares their versions with the counts.
-pub(super) fn verify(load: &Load) -> Result<Checked, BenchError> {
-    let checked = load.counts.len().min(CHECKED_MAX);
+/// Reads the first `checked` entities back and compares their versions with the counts.
+pub(super) fn verify(load: &Load, checked: usize) -> Result<Vec<Disagreement>, BenchError> {
     let next = AtomicUsize::new(0);
     let reader = || async {
         let mut wire = None;
@@ -94,7 +86,7 @@ pub(super) fn verify(load: &Load) -> Result<Checked, BenchError> {
     };
     let found = runtime()?
         .block_on(futures_util::future::join_all((0..CONNECTIONS.min(checked)).map(|_| reader())));
-    Ok(Checked { checked, disagreements: found.into_iter().flatten().collect() })
+    Ok(found.into_iter().flatten().collect())
 }
 
 fn compare(
