@@ -1,9 +1,9 @@
 //! Measures view lag: the time from a command's response until a view reflects it.
 
-use super::target::{ID_LENGTH, fresh_id};
 use super::{BenchError, Options};
 use crate::tools::client::{Client, RequestError};
 use hdrhistogram::Histogram;
+use quokka_platform::xid;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -28,14 +28,8 @@ pub(super) async fn sample(
     let client = Client::new(&options.url, options.token.as_deref(), options.ca.as_deref())
         .map_err(|error| BenchError::Argument(format!("--ca {error}")))?;
     while Instant::now() < stop {
-        let mut id = [0; ID_LENGTH];
-        fresh_id(&mut id);
-        let path = format!(
-            "/v1/entities/{}/{}/{}",
-            options.entity_type,
-            String::from_utf8_lossy(&id),
-            options.command
-        );
+        let path =
+            format!("/v1/entities/{}/{}/{}", options.entity_type, xid::new(), options.command);
         let response: Value = client.post(&path, &request).await.map_err(failed)?;
         let responded_at = Instant::now();
         let token = response["token"].as_str().unwrap_or_default();
