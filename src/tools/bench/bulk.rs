@@ -219,7 +219,7 @@ impl Stream<'_> {
 
     fn handle_response(&mut self, mut line: Line, response: &[u8]) -> Result<(), Error> {
         if response.starts_with(b"{\"status\":200,") {
-            self.load.settle(&mut self.tally, line.entity, line.started, Settled::Accepted);
+            self.settle(&line, Settled::Accepted);
             return Ok(());
         }
         let status = status(response)?;
@@ -237,8 +237,12 @@ impl Stream<'_> {
             }
             _ => Settled::given_up(kind, line.may_have_happened),
         };
-        self.load.settle(&mut self.tally, line.entity, line.started, settled);
+        self.settle(&line, settled);
         Ok(())
+    }
+
+    fn settle(&mut self, line: &Line, settled: Settled) {
+        self.load.settle(&mut self.tally, line.entity, line.started, settled);
     }
 
     /// Queues the command for a retry, unless its deadline has passed.
@@ -246,8 +250,7 @@ impl Stream<'_> {
         if Instant::now() < self.load.give_up(line.may_have_happened) {
             return self.again.push_back(line);
         }
-        let settled = Settled::given_up(line.last, line.may_have_happened);
-        self.load.settle(&mut self.tally, line.entity, line.started, settled);
+        self.settle(&line, Settled::given_up(line.last.clone(), line.may_have_happened));
     }
 
     /// Handles an error status for the whole request: none of its commands had an effect.
@@ -258,12 +261,7 @@ impl Stream<'_> {
             line.last.clone_from(&kind);
             match is_temporary {
                 true => self.retry(line),
-                false => self.load.settle(
-                    &mut self.tally,
-                    line.entity,
-                    line.started,
-                    Settled::Failed(kind.clone()),
-                ),
+                false => self.settle(&line, Settled::Failed(kind.clone())),
             }
         }
         self.resume = Instant::now() + head.retry_after.unwrap_or(PAUSE_MIN * 4).min(PAUSE_MAX);
