@@ -195,7 +195,6 @@ impl Replay<'_> {
     /// Returns the event of the previous version, or `None` if there is none or it was dropped.
     async fn before(
         &self,
-        entity_type: &EntityType,
         event: &Event,
         cached: Option<Arc<Entry>>,
     ) -> Result<Option<Arc<Entry>>, StoreError> {
@@ -203,8 +202,8 @@ impl Replay<'_> {
         if cached.as_ref().map_or(0, |entry| entry.event().version) == version {
             return Ok(cached);
         }
-        let entity =
-            EntityKey { entity_type: entity_type.clone(), entity_id: event.entity_id.clone() };
+        let entity_type = self.handlers.entity_type().clone();
+        let entity = EntityKey { entity_type, entity_id: event.entity_id.clone() };
         let sequence = Sequence::Entity(&entity, Content::Whole);
         match self.log.entries_down_from(&sequence, version, 1, BYTES_MAX).await {
             Err(error) if error.is_dropped() => Ok(None),
@@ -220,11 +219,7 @@ impl Replay<'_> {
     ) -> anyhow::Result<Vec<(Happened, Arc<Entry>)>> {
         let reads = page.iter().map(|entry| {
             let event = entry.event();
-            self.before(
-                self.handlers.entity_type(),
-                event,
-                cached.insert(event.entity_id.clone(), entry.clone()),
-            )
+            self.before(event, cached.insert(event.entity_id.clone(), entry.clone()))
         });
         let earlier: Vec<_> = stream::iter(reads).buffered(READS_MAX).try_collect().await?;
         let shape = self.handlers.description().shape;
