@@ -5,7 +5,7 @@ use crate::tools::develop::again::Happened;
 use quokka_core::unique::{Holders, ValueHash};
 use quokka_core::{
     BundleId, BundlePart, CollectTree, CommandId, EntityKey, EntityType, Event, EventOutcome,
-    LoadedEntity, Needs, State,
+    LoadedEntity, Needs, Outcome, State,
 };
 use quokka_handler::Description;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -81,13 +81,13 @@ impl Entities {
         self.stored.insert(key.clone(), stored);
     }
 
-    /// Appends the next version of an entity, and replaces its unique values if `values` is given.
+    /// Appends the next version of an entity, and applies the unique values of `made`, if any.
     pub(super) fn append(
         &mut self,
         key: &EntityKey,
         code: &Description,
         Happened { task, outcome, response, after, tasks, .. }: &Happened,
-        values: Option<Vec<ValueHash>>,
+        made: &Outcome,
     ) {
         let before = self.stored(key);
         let (version, shape) = (before.entity.version + 1, code.shape);
@@ -112,14 +112,11 @@ impl Entities {
         };
         let state = after.clone().map(State::Whole);
         let entity = LoadedEntity { version, state, shape, ..before.entity.clone() };
-        self.put(
-            key,
-            Stored {
-                entity,
-                changed_at: task.now,
-                values: values.unwrap_or_else(|| before.values.clone()),
-            },
-        );
+        let values = match made.unique() {
+            Some(change) => change.after.iter().map(|one| one.hash).collect(),
+            None => before.values.clone(),
+        };
+        self.put(key, Stored { entity, values, changed_at: task.now });
         self.recorded.insert((key.clone(), event.command_id.clone()), event.clone());
         self.open.push((key.clone(), Event { state: after.clone(), ..event }, before));
     }

@@ -418,9 +418,7 @@ impl World {
         self.test.unsettled_bytes += COMMAND_OVERHEAD + sizes.sum::<usize>();
         let happened = Happened { before, task, outcome, response, after, tasks };
         if made.event_outcome().is_some() {
-            let values =
-                made.unique().map(|change| change.after.iter().map(|one| one.hash).collect());
-            self.test.entities.append(key, handlers.description(), &happened, values);
+            self.test.entities.append(key, handlers.description(), &happened, &made);
         }
         self.test.unrepeated.entry(key.entity_type.clone()).or_default().push(happened);
         Ok(reply)

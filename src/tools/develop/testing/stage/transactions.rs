@@ -62,12 +62,7 @@ impl World {
         self.test.unsettled_bytes +=
             COMMAND_OVERHEAD + task.request.len() + write.outcome.documents_len();
         let happened = Happened { before, task, outcome, response, after, tasks };
-        let values = write.outcome.unique().map(|it| it.after.iter().map(|one| one.hash).collect());
-        self.test.entities.append(
-            key,
-            self.handlers[&key.entity_type].description(),
-            &happened,
-            values,
-        );
+        let code = self.handlers[&key.entity_type].description();
+        self.test.entities.append(key, code, &happened, &write.outcome);
     }
 }
