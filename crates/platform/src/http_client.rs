@@ -95,3 +95,9 @@ where
         Err(error)
     }
 }
+
+/// The root cause of an error, such as a refused connection or a bad certificate. The outer errors
+/// add little, and may quote the URL.
+pub(crate) fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}

@@ -5,8 +5,9 @@
 //! its own connection.
 
 use super::public_addresses::is_public;
-use super::reply::{self, Reply, cause};
+use super::reply::{self, Reply};
 use super::request::Request;
+use crate::http_client::root_cause;
 use crate::task;
 use crate::tls::{Address, Connector};
 use async_trait::async_trait;
@@ -61,20 +62,20 @@ pub(super) async fn send(
     let begun = async {
         let address = Address::of(url).ok_or("the host can have no certificate")?;
         let wire = connect(network, url).await?;
-        let wire = tls.secure(&address, wire).await.map_err(|error| cause(&error))?;
+        let wire = tls.secure(&address, wire).await.map_err(|error| root_cause(&error))?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(wire))
             .await
-            .map_err(|error| cause(&error))?;
+            .map_err(|error| root_cause(&error))?;
         let connection = task::run(connection).abort_on_drop();
         let host = HeaderValue::from_str(&url[Position::BeforeHost..Position::AfterPort]);
-        headers.insert(HOST, host.map_err(|error| cause(&error))?);
+        headers.insert(HOST, host.map_err(|error| root_cause(&error))?);
         let mut request = hyper::Request::builder()
             .method(method)
             .uri(&url[Position::BeforePath..Position::AfterQuery])
             .body(Full::new(body.unwrap_or_default()))
-            .map_err(|error| cause(&error))?;
+            .map_err(|error| root_cause(&error))?;
         *request.headers_mut() = headers;
-        let response = sender.send_request(request).await.map_err(|error| cause(&error))?;
+        let response = sender.send_request(request).await.map_err(|error| root_cause(&error))?;
         Ok((response, connection))
     };
     Some(match timeout_at(deadline, begun).await.ok()? {
@@ -85,7 +86,9 @@ pub(super) async fn send(
 
 async fn connect(network: &dyn Network, url: &Url) -> Result<Box<dyn Wire>, String> {
     let mut addresses = match url.host() {
-        Some(Host::Domain(name)) => network.resolve(name).await.map_err(|error| cause(&error))?,
+        Some(Host::Domain(name)) => {
+            network.resolve(name).await.map_err(|error| root_cause(&error))?
+        }
         Some(Host::Ipv4(address)) => vec![address.into()],
         Some(Host::Ipv6(address)) => vec![address.into()],
         None => Vec::new(),
@@ -98,5 +101,5 @@ async fn connect(network: &dyn Network, url: &Url) -> Result<Box<dyn Wire>, Stri
             return Ok(wire);
         }
     }
-    network.connect((last, port).into()).await.map_err(|error| cause(&error))
+    network.connect((last, port).into()).await.map_err(|error| root_cause(&error))
 }

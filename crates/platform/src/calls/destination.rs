@@ -3,9 +3,10 @@
 use super::allowed_urls;
 use super::any_host::{self, Network, System};
 use super::encode::{encode, form};
-use super::reply::{self, Reply, cause};
+use super::reply::{self, Reply};
 use super::request::Request;
 use super::signature::Keys;
+use crate::http_client::root_cause;
 use crate::opaque::Opaque;
 use crate::proxy;
 use crate::task::{self, BoxFuture};
@@ -175,7 +176,7 @@ impl Destination {
                     let sent = client.request(method, url).headers(headers);
                     match timeout_at(deadline, sent.body(body.unwrap_or_default()).send()).await {
                         Ok(Ok(response)) => Some(Ok(reply::read(response.into(), deadline).await)),
-                        Ok(Err(error)) => Some(Err(cause(&error.without_url()))),
+                        Ok(Err(error)) => Some(Err(root_cause(&error.without_url()))),
                         Err(_) => None,
                     }
                 }
@@ -247,9 +248,10 @@ impl Client {
         if let Some(ca) = &options.ca {
             for authority in pem::certificates(ca).map_err(|error| error.to_string())? {
                 let authority = reqwest::Certificate::from_der(&authority);
-                client = client.add_root_certificate(authority.map_err(|error| cause(&error))?);
+                client =
+                    client.add_root_certificate(authority.map_err(|error| root_cause(&error))?);
             }
         }
-        client.build().map(Opaque::new).map(Client::Named).map_err(|error| cause(&error))
+        client.build().map(Opaque::new).map(Client::Named).map_err(|error| root_cause(&error))
     }
 }

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::Response;
 use hyper::header::{HeaderMap, RETRY_AFTER};
-use std::error::Error;
 use std::num::IntErrorKind;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, timeout_at};
@@ -65,14 +64,6 @@ fn parse_delay(text: &str, now: SystemTime) -> Option<Duration> {
     }
     let time = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
     SystemTime::from(time).duration_since(now).ok()
-}
-
-/// The root cause of an error. The outer errors add little, and may quote the URL.
-pub(super) fn cause(mut error: &(dyn Error + 'static)) -> String {
-    while let Some(inner) = error.source() {
-        error = inner;
-    }
-    error.to_string()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Exports spans to the collector with the library's OTLP/HTTP exporter, using the same HTTP client
 //! and TLS as the rest of quokka.
 
+use crate::http_client::root_cause;
 use crate::proxy;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -13,7 +14,6 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use percent_encoding::percent_decode_str;
 use prost::Message;
-use std::error::Error;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -98,7 +98,7 @@ impl HttpClient for Collector {
         self.note(match &result {
             Ok(response) if response.status().is_success() => None,
             Ok(response) => Some(format!("it returned {}", response.status())),
-            Err(error) => Some(root_cause(error).to_string()),
+            Err(error) => Some(root_cause(error)),
         });
         let (head, body) = result?.into_parts();
         if head.status.is_success() {
@@ -130,11 +130,6 @@ impl Collector {
             tracing::warn!(count, reason, "the collector rejects some spans");
         }
     }
-}
-
-/// The root cause of "error sending request", such as a refused connection or a bad certificate.
-fn root_cause<'e>(error: &'e (dyn Error + 'static)) -> &'e (dyn Error + 'static) {
-    error.source().map_or(error, root_cause)
 }
 
 /// The response, with the start of its body. The rest is read so that the connection can be reused.

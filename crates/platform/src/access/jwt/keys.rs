@@ -6,12 +6,12 @@
 
 use super::key::Identity;
 pub use super::key::Key;
+use crate::http_client::root_cause;
 use crate::task::BoxFuture;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -216,10 +216,6 @@ impl Source {
 
 fn http_url(text: &str) -> Option<Url> {
     Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"))
-}
-
-fn root_cause(error: &dyn Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 async fn fetch(url: &Url) -> Result<Vec<u8>, reqwest::Error> {
