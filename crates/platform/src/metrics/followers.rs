@@ -50,16 +50,11 @@ impl DeliveryMetrics {
         self.lag_seconds.set(age.map_or(f64::NAN, |age| age.as_secs_f64()));
         self.lag_events.set(events.map_or(f64::NAN, |events| events as f64));
     }
-
-    /// Sets the lag to 0.
-    pub fn clear_lag(&self) {
-        self.set_lag(Some(0), Some(Duration::ZERO));
-    }
 }
 
 impl Drop for DeliveryMetrics {
     fn drop(&mut self) {
-        self.clear_lag();
+        self.set_lag(Some(0), Some(Duration::ZERO));
         self.stopped.set(0.0);
     }
 }

@@ -99,7 +99,7 @@ impl Tracer {
         let with_them = |length| Some(length + spans.len()).filter(|length| length <= length_max);
         match length.fetch_update(Ordering::AcqRel, Ordering::Acquire, with_them) {
             Ok(_) => spans.into_iter().for_each(|Span(data)| self.processor.on_end(data)),
-            Err(_) => metrics.dropped_on_full_queue(spans.len()),
+            Err(_) => metrics.queue_full.increment(spans.len() as u64),
         }
     }
 
@@ -150,8 +150,8 @@ impl SpanExporter for Counting {
         let exported = self.exporter.export(batch).await;
         let rejected = self.rejected.swap(0, Ordering::Relaxed).min(count);
         let lost = if exported.is_ok() { rejected } else { count };
-        self.queue.metrics.sent(count - lost);
-        self.queue.metrics.not_taken(lost);
+        self.queue.metrics.sent.increment((count - lost) as u64);
+        self.queue.metrics.not_taken.increment(lost as u64);
         exported
     }
 }
