@@ -6,7 +6,7 @@ use super::outcome::Handled;
 use super::wire::{BundleRequest, CommandRequest, have_callers};
 use crate::partition::{
     BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, Command, CommandError, HeldUntilResponse,
-    WhenFull,
+    Overload, WhenFull,
 };
 use quokka_core::{CommandId, EntityKey, EntityType};
 use std::time::Duration;
@@ -92,14 +92,14 @@ impl SessionHandle {
             WhenFull::Refuse => match self.requests.try_send(forwarded) {
                 Ok(()) => None,
                 Err(TrySendError::Full(_)) => {
-                    return Err(CommandError::Overloaded { retry_after: Duration::from_secs(1) });
+                    return Err(Overload::QueueFull.error());
                 }
                 Err(TrySendError::Closed(unsent)) => Some(unsent),
             },
             WhenFull::Wait => match self.requests.send_timeout(forwarded, timeout).await {
                 Ok(()) => None,
                 Err(SendTimeoutError::Timeout(_)) => {
-                    return Err(CommandError::Overloaded { retry_after: Duration::from_secs(1) });
+                    return Err(Overload::QueueFull.error());
                 }
                 Err(SendTimeoutError::Closed(unsent)) => Some(unsent),
             },

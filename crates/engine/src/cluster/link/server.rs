@@ -7,7 +7,7 @@
 
 use super::wire::{BundleRequest, CommandRequest, FromOwner, Reader, ToOwner, write};
 use crate::partition::{
-    BundleError, CommandError, Partitions, Pending, Refusal, Sampled, WhenFull,
+    BundleError, CommandError, Overload, Partitions, Pending, Refusal, Sampled, WhenFull,
 };
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
@@ -150,10 +150,7 @@ impl Owner {
         match self.waiting.get_mut(&partition) {
             // Queue behind the commands that are already waiting.
             Some(waiting) if request.when_full == WhenFull::Wait => waiting.push_back(request),
-            Some(_) => self.fail(
-                request.number,
-                CommandError::Overloaded { retry_after: Duration::from_secs(1) },
-            ),
+            Some(_) => self.fail(request.number, Overload::QueueFull.error()),
             None => {
                 if let Some(request) = self.submit(request) {
                     self.waiting.entry(partition).or_default().push_back(request);
@@ -196,10 +193,7 @@ impl Owner {
             while let Some(mut request) = requests.pop_front() {
                 request.timeout = request.timeout.saturating_sub(RETRY);
                 if request.timeout.is_zero() {
-                    self.fail(
-                        request.number,
-                        CommandError::Overloaded { retry_after: Duration::from_secs(1) },
-                    );
+                    self.fail(request.number, Overload::QueueFull.error());
                 } else if let Some(request) = self.submit(request) {
                     requests.push_front(request);
                     break;
