@@ -265,21 +265,26 @@ impl Leader {
             is_cut_off: known.is_cut_off,
             program: known.program.clone(),
         });
-        let silent =
-            self.map.members.iter().filter(|member| !self.nodes.contains_key(&member.id)).map(
-                |member| NodeStatus {
-                    id: member.id.clone(),
-                    url: member.url.clone(),
-                    shards: self.map.owned_by(&member.id),
-                    last_heartbeat: None,
-                    is_cut_off: false,
-                    program: None,
-                },
-            );
-        let mut nodes: Vec<NodeStatus> = reporting.chain(silent).collect();
-        nodes.sort_by(|one, other| one.id.cmp(&other.id));
-        nodes
+        with_silent_members(reporting.collect(), &self.map)
     }
+}
+
+/// Adds the members of the map that have sent no heartbeat, and sorts all nodes by name.
+pub(super) fn with_silent_members(mut nodes: Vec<NodeStatus>, map: &ShardMap) -> Vec<NodeStatus> {
+    for member in &map.members {
+        if nodes.iter().all(|node| node.id != member.id) {
+            nodes.push(NodeStatus {
+                id: member.id.clone(),
+                url: member.url.clone(),
+                shards: map.owned_by(&member.id),
+                last_heartbeat: None,
+                is_cut_off: false,
+                program: None,
+            });
+        }
+    }
+    nodes.sort_by(|one, other| one.id.cmp(&other.id));
+    nodes
 }
 
 /// The shard map of a static cluster. All nodes with the same node list compute the same map.

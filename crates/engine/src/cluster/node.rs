@@ -315,34 +315,21 @@ impl Cluster {
         let last_heartbeat = |status: &NodeStatus| {
             status.last_heartbeat.map(|since| milliseconds(since + age.unwrap_or_default()))
         };
-        let mut nodes: Vec<NodeEntry> = state
-            .nodes
-            .iter()
-            .map(|status| NodeEntry {
-                id: status.id.clone(),
-                url: status.url.clone(),
-                shards: state.map.owned_by(&status.id),
-                last_heartbeat_ms: last_heartbeat(status),
-                is_cut_off: status.is_cut_off,
-                program: status.program.clone(),
-            })
-            .collect();
-        for Member { id, url } in &state.map.members {
-            if nodes.iter().all(|node| node.id != *id) {
-                nodes.push(NodeEntry {
-                    id: id.clone(),
-                    url: url.clone(),
-                    shards: state.map.owned_by(id),
-                    last_heartbeat_ms: None,
-                    is_cut_off: false,
-                    program: None,
-                });
-            }
-        }
+        let mut nodes: Vec<NodeEntry> =
+            leader::with_silent_members(state.nodes.clone(), &state.map)
+                .iter()
+                .map(|status| NodeEntry {
+                    id: status.id.clone(),
+                    url: status.url.clone(),
+                    shards: state.map.owned_by(&status.id),
+                    last_heartbeat_ms: last_heartbeat(status),
+                    is_cut_off: status.is_cut_off,
+                    program: status.program.clone(),
+                })
+                .collect();
         if let Some(own) = nodes.iter_mut().find(|node| node.id == membership.own.id) {
             own.program = Some(Program::this());
         }
-        nodes.sort_by(|one, other| one.id.cmp(&other.id));
         let shards = (0..state.map.owners.len())
             .map(|shard| {
                 state.map.owner(quokka_core::ShardId(shard as u16)).map(|owner| owner.id.clone())
