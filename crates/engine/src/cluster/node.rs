@@ -4,15 +4,13 @@
 //! map that excludes it. The other nodes then route new commands elsewhere while it drains.
 
 use super::election::Leadership;
-use super::heartbeat::{
-    Heartbeat, HeartbeatRequest, NodeStatus, PATH, Refusal, Reply, is_of_schema_2,
-};
+use super::heartbeat::{Heartbeat, NodeStatus, Refusal, Reply, is_of_schema_2};
 use super::leader;
 use super::link::{self, LinkContext};
 use super::member::{ClusterState, Joining, Membership};
 use super::options::{FAREWELL, Options, Topology};
 use super::peer::{FORWARDED, Peer, PeerError, SCHEMA};
-use super::probe::{Identity, JoinError};
+use super::probe::{Identity, JoinError, identify};
 use super::router::Router;
 use super::status::{NodeEntry, Status};
 use crate::partition::Partitions;
@@ -265,9 +263,7 @@ impl Cluster {
         let mut status = self.status();
         let unknown = status.nodes.iter_mut().filter(|node| node.program.is_none());
         let requests = unknown.map(|node| async {
-            let peer = &self.0.membership.peer;
-            let response =
-                peer.post::<_, Identity>(&node.url, PATH, &HeartbeatRequest::Identity).await;
+            let response = identify(&self.0.membership.peer, &node.url).await;
             node.program = response.ok().and_then(|identity| identity.program);
         });
         let _ = tokio::time::timeout(VERSION_QUERY_TIMEOUT, join_all(requests)).await;
@@ -286,12 +282,7 @@ impl Cluster {
             move |version: &str| version.split('.').map(|it| it.parse().unwrap_or(0)).lt(wanted);
         let requests = self.status().nodes.into_iter().map(|mut node| async move {
             if node.program.is_none() {
-                let peer = &self.0.membership.peer;
-                node.program = peer
-                    .post::<_, Identity>(&node.url, PATH, &HeartbeatRequest::Identity)
-                    .await
-                    .ok()?
-                    .program;
+                node.program = identify(&self.0.membership.peer, &node.url).await.ok()?.program;
             }
             node.program.is_none_or(|program| is_earlier(&program.version)).then_some(node.id)
         });

@@ -66,13 +66,14 @@ pub struct JoinError {
     pub message: String,
 }
 
+/// Requests the identity of the process at `url`.
+pub(super) async fn identify(peer: &Peer, url: &str) -> Result<Identity, PeerError> {
+    peer.post(url, heartbeat::PATH, &HeartbeatRequest::Identity).await
+}
+
 /// Checks which process responds at `url`, within `timeout`.
 pub async fn probe(peer: &Peer, url: &str, instance: &str, timeout: Duration) -> ProbeResult {
-    let request = tokio::time::timeout(
-        timeout,
-        peer.post::<_, Identity>(url, heartbeat::PATH, &HeartbeatRequest::Identity),
-    );
-    match request.await {
+    match tokio::time::timeout(timeout, identify(peer, url)).await {
         Ok(Ok(identity)) if identity.instance == instance => ProbeResult::Expected,
         Ok(Ok(identity)) => ProbeResult::OtherProcess(identity.node),
         // A schema 2 node cannot identify itself.
