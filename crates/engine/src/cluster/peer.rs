@@ -123,10 +123,7 @@ impl Peer {
         let body =
             Either::Right(StreamBody::new(Box::pin(chunks) as stream::BoxStream<'static, _>));
         let response = self.send(url, path, media_type, body).await?;
-        if response.status() != StatusCode::OK {
-            return Err(refused(response).await);
-        }
-        Ok((sender, response))
+        Ok((sender, require_ok(response).await?))
     }
 
     /// Posts a JSON body and parses the JSON response.
@@ -166,25 +163,22 @@ impl Peer {
 
 /// Reads the JSON body of a response. Any status but 200 is an error.
 pub async fn read<R: DeserializeOwned>(response: Response<Incoming>) -> Result<R, PeerError> {
-    if response.status() != StatusCode::OK {
-        return Err(refused(response).await);
-    }
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
-        .collect()
-        .await
-        .map_err(|error| PeerError::Unreadable(error.to_string()))?;
-    serde_json::from_slice(&body.to_bytes())
-        .map_err(|error| PeerError::Unreadable(error.to_string()))
+    let body = read_body(require_ok(response).await?).await?;
+    serde_json::from_slice(&body).map_err(|error| PeerError::Unreadable(error.to_string()))
 }
 
-async fn refused(response: Response<Incoming>) -> PeerError {
+async fn require_ok(response: Response<Incoming>) -> Result<Response<Incoming>, PeerError> {
     let status = response.status();
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
-        .collect()
-        .await
-        .map(|body| body.to_bytes())
-        .unwrap_or_default();
-    PeerError::Refused { status, body: String::from_utf8_lossy(&body).into_owned() }
+    if status == StatusCode::OK {
+        return Ok(response);
+    }
+    let body = read_body(response).await.unwrap_or_default();
+    Err(PeerError::Refused { status, body: String::from_utf8_lossy(&body).into_owned() })
+}
+
+async fn read_body(response: Response<Incoming>) -> Result<Bytes, PeerError> {
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+    body.map(|body| body.to_bytes()).map_err(|error| PeerError::Unreadable(error.to_string()))
 }
 
 /// Returns whether a string is a valid node URL: `http` or `https`, without user, query or
