@@ -230,19 +230,22 @@ impl RuleActivator {
         if needs_rules && let Some(own) = provenance.outdated(handlers, rules, occasion) {
             return Ok(Admission::Behind(own));
         }
-        if !keeps(&**handlers, rules) {
-            return self.admit_new_rules(handlers, rules, occasion, warnings).await;
+        let replaces_rules = !keeps(&**handlers, rules);
+        if replaces_rules
+            && let Occasion::Reload { old_nodes } = occasion
+            && let Some(node) = old_nodes.first()
+        {
+            let reason =
+                format!("reshape and unique need quokka 0.3.0 on all nodes: upgrade {node}");
+            return Err(RulesError::Refused(entity_type.clone(), vec![reason]));
         }
-        match provenance {
-            // It was tested when it was first served.
-            Provenance::Unchanged(_) | Provenance::Stored(_) => {}
-            Provenance::Requested | Provenance::New => {
-                let before = self.active_code(entity_type, rules, occasion).await?;
-                let adds_names = active::adds_names(&**handlers, before.as_deref());
-                warnings.extend(self.try_on_documents(&**handlers, rules, occasion, before).await?);
-                if adds_names {
-                    return Ok(Admission::Next);
-                }
+        // Other code was tested when it was first served.
+        if replaces_rules || matches!(provenance, Provenance::Requested | Provenance::New) {
+            let before = self.active_code(entity_type, rules, occasion).await?;
+            let adds_names = active::adds_names(&**handlers, before.as_deref());
+            warnings.extend(self.try_on_documents(&**handlers, rules, occasion, before).await?);
+            if replaces_rules || adds_names {
+                return Ok(Admission::Next);
             }
         }
         if needs_rules {
@@ -263,27 +266,6 @@ impl RuleActivator {
             // The database user may lack the permission to create tables, which is optional.
             tracing::warn!(%entity_type, %error, "cannot store the code in quokka_handlers");
         }
-    }
-
-    /// Checks code that is to replace the active rules.
-    async fn admit_new_rules(
-        &self,
-        handlers: &Arc<dyn Handlers>,
-        rules: &Rules,
-        occasion: &Occasion,
-        warnings: &mut Vec<String>,
-    ) -> Result<Admission, RulesError> {
-        let entity_type = handlers.entity_type();
-        if let Occasion::Reload { old_nodes } = occasion
-            && let Some(node) = old_nodes.first()
-        {
-            let reason =
-                format!("reshape and unique need quokka 0.3.0 on all nodes: upgrade {node}");
-            return Err(RulesError::Refused(entity_type.clone(), vec![reason]));
-        }
-        let before = self.active_code(entity_type, rules, occasion).await?;
-        warnings.extend(self.try_on_documents(&**handlers, rules, occasion, before).await?);
-        Ok(Admission::Next)
     }
 
     /// The code to compare new code with: on a reload the code that this node serves, and otherwise
