@@ -251,21 +251,13 @@ impl RuleActivator {
         if needs_rules {
             return Ok(Admission::Next);
         }
-        if stored_at != Some(rules.revision) {
-            self.store_code(&**handlers, rules.revision).await;
-        }
-        Ok(Admission::Active)
-    }
-
-    /// Records that this code was served under this revision of the rules.
-    async fn store_code(&self, handlers: &dyn Handlers, revision: u64) {
-        let (entity_type, files) = (handlers.entity_type(), handlers.copy_files());
-        let stored =
-            sources::keep(&*self.store, entity_type, handlers.version(), revision, files.as_ref());
-        if let Err(error) = stored.await {
+        if stored_at != Some(rules.revision)
+            && let Err(error) = active::store_code(&*self.store, &**handlers, rules.revision).await
+        {
             // The database user may lack the permission to create tables, which is optional.
             tracing::warn!(%entity_type, %error, "cannot store the code in quokka_handlers");
         }
+        Ok(Admission::Active)
     }
 
     /// The code to compare new code with: on a reload the code that this node serves, and otherwise

@@ -1,4 +1,4 @@
-//! Loads the code of the active rules, and compares new code with it.
+//! Stores and loads the code of the active rules, and compares new code with it.
 
 use super::error::RulesError;
 use super::migrations::{self, Migrations};
@@ -9,6 +9,16 @@ use quokka_platform::task::BoxFuture;
 use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::{Store, StoreError, sources};
 use std::sync::Arc;
+
+/// Records that this code is served under this revision of the rules.
+pub(super) async fn store_code(
+    store: &dyn Store,
+    handlers: &dyn Handlers,
+    revision: u64,
+) -> Result<(), StoreError> {
+    let files = handlers.copy_files();
+    sources::keep(store, handlers.entity_type(), handlers.version(), revision, files.as_ref()).await
+}
 
 /// Loads the code that activated these rules. Returns `None` if it is compiled into a binary.
 pub fn code<'a>(

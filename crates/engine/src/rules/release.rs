@@ -149,9 +149,7 @@ async fn record(store: &dyn Store, all: &[(Arc<dyn Handlers>, u64)]) -> Result<(
     let due = all.iter().zip(stored).filter(|((_, revision), at)| *at != Some(*revision));
     for some in Vec::from_iter(due).chunks(STATEMENTS_MAX) {
         try_join_all(some.iter().map(|((code, revision), _)| async move {
-            let files = code.copy_files();
-            sources::keep(store, code.entity_type(), code.version(), *revision, files.as_ref())
-                .await
+            active::store_code(store, &**code, *revision).await
         }))
         .await?;
     }

@@ -4,6 +4,7 @@
 //! its commands wait. Any node releases a hold that lasts too long. A node that dies here therefore
 //! blocks writes only briefly, and one that resumes after a pause cannot complete its switch.
 
+use super::active;
 use super::error::RulesError;
 use super::stored::Stored;
 use super::unique_index::Building;
@@ -12,7 +13,7 @@ use quokka_core::EntityType;
 use quokka_handler::Handlers;
 use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::tasks::jobs;
-use quokka_storage::store::{Store, StoreError, sources};
+use quokka_storage::store::{Store, StoreError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -111,10 +112,8 @@ impl<'s> Switch<'s> {
 
     /// Stores the code for other nodes, and returns its rules.
     async fn next_rules(&mut self) -> Result<Rules, StoreError> {
-        let (Stored { store, entity_type, .. }, code) = (self.stored, self.handlers.description());
-        let revision = self.rules.revision + 1;
-        let files = self.handlers.copy_files();
-        sources::keep(store, entity_type, &code.version, revision, files.as_ref()).await?;
+        let (code, revision) = (self.handlers.description(), self.rules.revision + 1);
+        active::store_code(self.stored.store, self.handlers, revision).await?;
         let kept = self.rules.index.clone().filter(|_| keeps(self.handlers, &self.rules));
         let index = self.building.as_ref().map(|building| building.index.clone()).or(kept);
         let (handler_version, shape, unique) =
