@@ -41,7 +41,7 @@ struct Streamed {
 }
 
 /// What the task sends.
-pub enum Chunk {
+pub(crate) enum Chunk {
     /// More of the body.
     Data(Bytes),
     /// The end of the body. Without it the response is truncated, so the client can tell that it is

@@ -38,7 +38,7 @@ pub(in crate::config) enum Rule {
     Sections(fn(&Value) -> bool, &'static str),
 }
 
-use Rule::{Bytes, Count, Named, Nodes, Ratio, Sections, Sinks, Switch, Text, Texts, Time, Word};
+use Rule::{Bytes, Count, Named, Ratio, Sections, Switch, Text, Texts, Time, Word};
 
 pub(super) const fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
