@@ -5,7 +5,7 @@ use crate::tools::client::{Client, Trust};
 use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
 use anyhow::ensure;
 use clap::{Args, Subcommand};
-use quokka_maintenance::archive::status::{ArchiveStatus, Files, Job, Sizes};
+use quokka_maintenance::archive::status::{ArchiveStatus, Files, Operation, Sizes};
 
 const PATH: &str = "/v1/admin/archive";
 
@@ -79,7 +79,7 @@ pub(super) async fn run(args: &ArchiveArgs) -> anyhow::Result<()> {
             ("restore", "were restored to the database; the archive files are no longer needed")
         }
     };
-    let job = run_job(&client, action).await?;
+    let job = run_operation(&client, action).await?;
     let text = match args.action {
         ArchiveAction::Verify if !job.damaged.is_empty() => job.damaged.join("\n"),
         _ => format!("{} events {success}", job.events),
@@ -89,8 +89,8 @@ pub(super) async fn run(args: &ArchiveArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts a job and shows its progress. The server responds when the job ends.
-async fn run_job(client: &Client, action: &str) -> anyhow::Result<Job> {
+/// Starts an operation and shows its progress. The server responds when the operation ends.
+async fn run_operation(client: &Client, action: &str) -> anyhow::Result<Operation> {
     let bar = progress_bar(None, "{pos} events, {per_sec:0}");
     let show_progress = async {
         loop {

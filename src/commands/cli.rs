@@ -1,10 +1,11 @@
 //! The list of subcommands, and the function that parses the command line and runs one.
 
+use super::data::{each, erase, export, get, import, run, send};
+use super::develop::{check, client, dev, replay, test, types};
 use super::releases::{self, ReleaseCommand};
 use super::{
-    archive, bench, cert, check, client, cluster, config, delivery, dev, each, erase, explain,
-    export, failures, get, import, jobs, migrate, new, replay, run, send, serve, tasks, test,
-    token, types, verify, view,
+    archive, bench, cert, cluster, config, delivery, explain, failures, jobs, migrate, new, serve,
+    tasks, token, verify, view,
 };
 use crate::tools::settings::ServerFlags;
 use clap::{Parser, Subcommand};

@@ -104,7 +104,8 @@ pub mod archive {
 
     pub mod status {
         pub use quokka_maintenance::archive::status::{
-            ArchiveStatus, ArchiveStatus as Status, FileStatus, Files, Job, Task, TypeStatus,
+            ArchiveStatus, ArchiveStatus as Status, FileStatus, Files, Operation as Job, Task,
+            TypeStatus,
         };
     }
 }
@@ -243,7 +244,7 @@ pub mod core {
     }
 
     pub mod difference {
-        pub use quokka_core::difference::difference;
+        pub use quokka_core::patch::difference::difference;
     }
 
     pub mod event {

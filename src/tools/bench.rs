@@ -23,9 +23,8 @@ use crate::tools::terminal::progress_bar;
 use quokka_platform::program;
 use report::Tally;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use target::Target;
 

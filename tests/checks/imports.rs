@@ -12,7 +12,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["backoff", "clock", "opaque", "program", "proxy", "task", "text_file"],
             &["logging", "metrics", "xid"],
-            &["invariant", "jobs", "tls"],
+            &["invariant", "supervisor", "tls"],
             &["access", "calls", "http_client", "traces"],
             &["hooks"],
         ],

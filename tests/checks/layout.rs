@@ -1,11 +1,12 @@
 //! Rules for source files and scripts.
 
 use crate::{assert_none, code, files, read, root, source_directories, sources};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const LINES_MAX: usize = 700;
+const FILES_MAX: usize = 25;
 const COLUMNS_MAX: usize = 100;
 
 /// A `mod.rs` is a table of contents: documentation, module declarations and re-exports.
@@ -38,6 +39,23 @@ fn files_can_be_read_in_one_sitting() {
         }
     }
     assert_none(problems);
+}
+
+#[test]
+fn directories_can_be_taken_in_at_a_glance() {
+    let mut counts: BTreeMap<PathBuf, usize> = BTreeMap::new();
+    for (top, ending) in ["src", "crates", "tests"]
+        .iter()
+        .flat_map(|it| [".rs", ".js", ".py"].map(|ending| (it, ending)))
+    {
+        for path in files(top, ending) {
+            *counts.entry(path.parent().unwrap().to_owned()).or_default() += 1;
+        }
+    }
+    let crowded = counts.iter().filter(|(_, count)| **count > FILES_MAX);
+    assert_none(
+        crowded.map(|(it, count)| format!("{} has {count} source files", it.display())).collect(),
+    );
 }
 
 /// rustfmt does not wrap comments. The rows of a table cannot be wrapped.

@@ -7,7 +7,6 @@ pub mod calendar;
 pub mod caller;
 mod collect;
 pub mod csv;
-pub mod difference;
 pub mod event;
 pub mod event_json;
 pub mod execute;

@@ -4,6 +4,8 @@
 //! unchanged. Documents and patch values are canonical, so the result is byte for byte what writing
 //! the whole document would have produced.
 
+pub mod difference;
+
 use super::json::{DEPTH_MAX, Json, write_string};
 use super::json_text::{compare_key, depth, elements, members};
 use super::pointer::{index, names};

@@ -5,7 +5,7 @@
 //! - [`calls`]: one attempt of an outgoing HTTP call, and incoming webhooks.
 //! - [`http_client`]: connections to a quokka server.
 //! - [`backoff`]: delays between retries.
-//! - [`task`], [`jobs`]: spawning tasks, and the supervisor of background jobs.
+//! - [`task`], [`supervisor`]: spawning tasks, and restarting background components.
 //! - [`invariant`]: checks before irreversible writes.
 //! - [`xid`]: unique ids.
 //! - [`opaque`]: a box that shortens the build.
@@ -20,12 +20,12 @@ pub mod clock;
 pub mod hooks;
 pub mod http_client;
 pub mod invariant;
-pub mod jobs;
 pub mod logging;
 pub mod metrics;
 pub mod opaque;
 pub mod program;
 pub mod proxy;
+pub mod supervisor;
 pub mod task;
 pub mod text_file;
 pub mod tls;

@@ -8,8 +8,8 @@ use super::{dispatch, routes};
 use crate::policy::{Audience, ListenAddress};
 use crate::state::{App, Shared};
 use crate::transport::{connections_within, listener, raise_open_files, stop_linger};
-use quokka_platform::jobs::Job;
 use quokka_platform::metrics;
+use quokka_platform::supervisor::Component;
 use quokka_platform::task::{self, BoxFuture};
 use std::io;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ async fn serve_until(
         connections_within(options.connections_max, raise_open_files(), options.files_reserved);
     let options = Options { connections_max, ..options.clone() };
     metrics::node::CONNECTIONS_MAX.set(connections_max as f64);
-    let _upkeep = Job::Upkeep.spawn(app.metrics.clone(), metrics::upkeep);
+    let _upkeep = Component::Upkeep.spawn(app.metrics.clone(), metrics::upkeep);
     let stop_reading = CancellationToken::new();
     let _stop_reading = AbortOnDropHandle::new(task::spawn(cancel_after(
         stop.clone(),
@@ -72,7 +72,7 @@ async fn serve_until(
     let requests = metrics::RequestMetrics::new(&routes::labels());
     let shared = Arc::new(Shared::new(app, requests, stop.clone(), stop_reading)?);
     let rates = shared.rates.clone();
-    let _forgetting = Job::Upkeep.spawn(rates, |rates| async move { rates.forget().await });
+    let _forgetting = Component::Upkeep.spawn(rates, |rates| async move { rates.forget().await });
     let service = |address: Arc<ListenAddress>| {
         let shared = shared.clone();
         move |request| {

@@ -8,8 +8,7 @@ pub mod value;
 
 use super::definition::search::Matching;
 use super::definition::value::Kind;
-use quokka_core::spelling;
-use quokka_core::{CollectTree, EntityType};
+use quokka_core::{CollectTree, EntityType, spelling};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,13 +3,15 @@
 //! One task for each view waits until the view has applied new events, and then fetches the changed
 //! rows from the updater's [journal](super::rows::journal). Without them, it notifies every query.
 
-use super::query::relevance::{ChangedRows, Relevance};
+pub(crate) mod changed_rows;
+
 use super::rows::journal::{Changes, ChangesRequest, Row};
 use super::sink::query::{Field, Test};
 use super::updating::updater::{known_heads, types_of};
 use super::views::{LiveView, Views};
+use changed_rows::{ChangedRows, Dependencies};
 use quokka_core::EntityType;
-use quokka_platform::jobs::Job;
+use quokka_platform::supervisor::Component;
 use quokka_platform::task;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
@@ -29,12 +31,12 @@ impl Views {
     /// Returns a receiver that is notified after each change of a row that passes these tests, or
     /// passed them before.
     pub fn watch(&self, view: &LiveView, tests: &[(Field, Test)]) -> watch::Receiver<()> {
-        self.add_watcher(&view.name, Relevance::new(view.generation, &view.definition, tests))
+        self.add_watcher(&view.name, Dependencies::new(view.generation, &view.definition, tests))
     }
 
     /// Receives a notification whenever a query of the view may have another result.
     pub fn watch_all(&self, name: &EntityType) -> watch::Receiver<()> {
-        self.add_watcher(name, Relevance::default())
+        self.add_watcher(name, Dependencies::default())
     }
 
     /// Responds to a question about a view that this node updates.
@@ -44,15 +46,15 @@ impl Views {
         Some(journal.since(request.since))
     }
 
-    fn add_watcher(&self, name: &EntityType, relevance: Relevance) -> watch::Receiver<()> {
+    fn add_watcher(&self, name: &EntityType, dependencies: Dependencies) -> watch::Receiver<()> {
         let (sender, receiver) = watch::channel(());
         match self.0.watchers.lock().entry(name.clone()) {
-            Entry::Occupied(known) => known.into_mut().push((relevance, sender)),
+            Entry::Occupied(known) => known.into_mut().push((dependencies, sender)),
             Entry::Vacant(first) => {
-                first.insert(vec![(relevance, sender)]);
+                first.insert(vec![(dependencies, sender)]);
                 let (views, name) = (self.clone(), name.clone());
                 task::spawn(
-                    Job::Views.run(move || views.clone().notify_while_watched(name.clone())),
+                    Component::Views.run(move || views.clone().notify_while_watched(name.clone())),
                 );
             }
         }
@@ -75,8 +77,8 @@ impl Views {
     /// Without rows, notifies all watchers.
     fn notify(&self, name: &EntityType, rows: Option<(u32, &[Row])>) {
         let mut rows = rows.map(|(generation, rows)| ChangedRows::new(generation, rows));
-        for (relevance, sender) in self.0.watchers.lock().get(name).into_iter().flatten() {
-            if rows.as_mut().is_none_or(|rows| rows.may_affect(relevance)) {
+        for (dependencies, sender) in self.0.watchers.lock().get(name).into_iter().flatten() {
+            if rows.as_mut().is_none_or(|rows| rows.may_affect(dependencies)) {
                 sender.send_replace(());
             }
         }

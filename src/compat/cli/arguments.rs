@@ -244,7 +244,7 @@ pub struct SendArgs {
     #[arg(long, value_name = "COLUMN", requires = "command")]
     pub command_id_from: Option<String>,
     /// Batch name for lines without command ids, such as rent-2027-01; each line runs once per name
-    #[arg(long, value_name = "NAME", value_parser = crate::commands::send::batch)]
+    #[arg(long, value_name = "NAME", value_parser = crate::commands::data::send::batch)]
     pub batch: Option<String>,
     /// Columns to ignore, separated by commas
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',', requires = "command")]

@@ -89,11 +89,11 @@ pub mod prune {
 }
 
 pub mod rules {
-    pub use quokka_storage::store::rules::{Progress, Rules, note, prepare, read, swap};
+    pub use quokka_storage::store::code::rules::{Progress, Rules, note, prepare, read, swap};
 }
 
 pub mod sources {
-    pub use quokka_storage::store::sources::{Files, files, keep, revision};
+    pub use quokka_storage::store::code::sources::{Files, files, keep, revision};
 }
 
 pub mod sql {

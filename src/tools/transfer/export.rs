@@ -18,9 +18,8 @@ use quokka_platform::program::{IN_WORDS, SCHEMA};
 use quokka_server::config::Settings;
 use quokka_storage::log::archive::file::write_line;
 use quokka_storage::log::{Log, Sequence};
-use quokka_storage::store::{
-    Content, LogNow, Store, StoreError, imports, rules, scan, sources, tasks,
-};
+use quokka_storage::store::code::{rules, sources};
+use quokka_storage::store::{Content, LogNow, Store, StoreError, imports, scan, tasks};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

@@ -15,7 +15,7 @@ use data_encoding::HEXLOWER;
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::tasks::{JobId, JobOptions, TaskKey, task_name};
 use quokka_core::{EntityId, EntityKey, EntityType, Event, Head, Json, Partition, Version};
-use quokka_storage::store::sources::Files;
+use quokka_storage::store::code::sources::Files;
 use quokka_storage::store::tasks::Row;
 use quokka_storage::store::tasks::jobs::{Job, Progress};
 use serde::{Deserialize, Serialize};

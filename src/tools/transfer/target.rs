@@ -12,12 +12,13 @@ use quokka_core::{
 };
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::list::{File, List, Stage};
+use quokka_storage::store::code::rules::{self, Rules};
+use quokka_storage::store::code::sources;
 use quokka_storage::store::prune::{self, Versions};
-use quokka_storage::store::rules::{self, Rules};
 use quokka_storage::store::table::IfExists;
 use quokka_storage::store::tasks::jobs::{self, Job};
 use quokka_storage::store::tasks::{self, Row};
-use quokka_storage::store::{Store, StoreError, Whereabouts, imports, restore, sources};
+use quokka_storage::store::{Store, StoreError, Whereabouts, imports, restore};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;

@@ -171,8 +171,8 @@ async fn transparent_archive_each_shard_has_its_own_copy_of_the_fence() {
     // A node changed the fence and died before updating the copies. Reading the rules updates them.
     let mut first = keyspace.server("-80").await;
     first.query_drop("UPDATE quokka_log SET edition = 7").await.unwrap();
-    quokka_storage::store::rules::prepare(&*store, &account()).await.unwrap();
-    quokka_storage::store::rules::read(&*store).await.unwrap();
+    quokka_storage::store::code::rules::prepare(&*store, &account()).await.unwrap();
+    quokka_storage::store::code::rules::read(&*store).await.unwrap();
     assert!(matches!(append(&names[1], 2, fence).await, Err(AppendError::Outdated)));
 
     // If a shard has lost its copies, the first writer that misses them restores them.

@@ -44,7 +44,7 @@ async def live(cluster):
 
 
 def client_for(cluster, function):
-    return Client(cluster, f"{function.__module__.removeprefix('features.')}.{function.__name__}")
+    return Client(cluster, f"{function.__module__.split('.')[-1]}.{function.__name__}")
 
 
 async def inject_faults(cluster):

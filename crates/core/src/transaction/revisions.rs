@@ -2,7 +2,7 @@
 //!
 //! A large state changes by patches. Its text is rebuilt only when it is needed.
 
-use crate::difference::difference;
+use crate::patch::difference::difference;
 use crate::patch::{Draft, PatchError};
 use crate::{Change, Json, LoadedEntity, Outcome, State};
 

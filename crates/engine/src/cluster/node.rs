@@ -18,10 +18,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::http::request::Parts;
 use quokka_core::{EntityId, Member, NodeId, ShardId, ShardMap};
-use quokka_platform::jobs::Job;
 use quokka_platform::metrics::ForwardMetrics;
 use quokka_platform::opaque::Opaque;
 use quokka_platform::program::Program;
+use quokka_platform::supervisor::Component;
 use quokka_platform::task;
 use quokka_storage::store::Store;
 use serde::Serialize;
@@ -91,7 +91,7 @@ impl Cluster {
             task::spawn_tracked(&tasks, async move {
                 let watch = || membership.clone().watch_storage(store.clone(), stop.clone());
                 let take_part = || take_part(&membership, &topology, stop.clone());
-                tokio::join!(Job::Cluster.run(watch), Job::Cluster.run(take_part));
+                tokio::join!(Component::Cluster.run(watch), Component::Cluster.run(take_part));
             });
         }
         let closing = CancellationToken::new();
@@ -100,7 +100,7 @@ impl Cluster {
         if !is_single {
             let own = cluster.clone();
             task::spawn_tracked(&cluster.0.tasks, async move {
-                own.0.stop.run_until_cancelled(Job::Cluster.run(|| own.send_hints())).await;
+                own.0.stop.run_until_cancelled(Component::Cluster.run(|| own.send_hints())).await;
             });
         }
         cluster

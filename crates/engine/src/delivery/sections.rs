@@ -6,8 +6,8 @@ use futures_util::StreamExt;
 use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use quokka_platform::clock::now_micros;
-use quokka_platform::jobs::Job;
 use quokka_platform::metrics::DeliveryMetrics;
+use quokka_platform::supervisor::Component;
 use quokka_platform::task::BoxFuture;
 use std::collections::HashSet;
 use std::time::Duration;
@@ -47,8 +47,8 @@ impl Deliveries {
             let Some(delivery) = configured.borrow().get(&name).cloned() else { return name };
             let metrics = DeliveryMetrics::new(&name);
             let jobs = join(
-                Job::Deliveries.run(|| Sender::new(self, &name, &delivery, &metrics).run()),
-                Job::Deliveries.run(|| self.keep_lag(&name, &delivery, &metrics)),
+                Component::Deliveries.run(|| Sender::new(self, &name, &delivery, &metrics).run()),
+                Component::Deliveries.run(|| self.keep_lag(&name, &delivery, &metrics)),
             );
             tokio::select! {
                 _ = jobs => {}

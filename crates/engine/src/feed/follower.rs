@@ -7,9 +7,9 @@ use super::entity::EntityReader;
 use super::filter::Filter;
 use super::types::TypesReader;
 use quokka_core::feed_token::Cut;
-use quokka_platform::jobs::Job;
 use quokka_platform::metrics::FeedMetrics;
 use quokka_platform::opaque::Opaque;
+use quokka_platform::supervisor::Component;
 use quokka_platform::task::BoxFuture;
 use quokka_storage::log::{Interest, Log, ReadStart, Replica, Tail};
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Feed {
     /// Like [`Feed::start`], but lagging followers may read from a replica.
     pub fn start_with(options: &Options, log: Log, replica: Option<Arc<Replica>>) -> Feed {
         let tail = Arc::new(Tail::with_replica(log, replica, &options.tail));
-        let task = Job::Feed.spawn(tail.clone(), Tail::run);
+        let task = Component::Feed.spawn(tail.clone(), Tail::run);
         Feed(Arc::new(Opaque::new(Inner {
             tail,
             metrics: FeedMetrics::new(),

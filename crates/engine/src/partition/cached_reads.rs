@@ -4,9 +4,9 @@
 //! Guards the invariant fresh-reads: no cached state is returned without a validation that was sent
 //! after the read began.
 
-use super::cache::{CachedState, Stamp, read_entity};
 use super::shared::Shared;
 use super::snapshot::{HandlersByType, Snapshot};
+use super::state::cache::{CachedState, Stamp, read_entity};
 use quokka_core::{
     EntityId, EntityType, EventPosition, Head, Json, LoadedEntity, Partition, StoredEvent, Version,
 };

@@ -12,7 +12,7 @@ const DOUBLINGS_MAX: u32 = 12;
 
 /// What the creating commands of one type have found.
 #[derive(Default)]
-pub(super) struct Creations {
+pub(crate) struct Creations {
     /// How many uncached entities in a row were new.
     streak: AtomicU32,
     doublings: AtomicU32,

@@ -10,8 +10,8 @@ use quokka_platform::invariant::Invariant;
 use quokka_platform::metrics::CommandCounters;
 use quokka_storage::log::Catalog;
 use quokka_storage::store::StoreError;
-use quokka_storage::store::releases::ReleaseId;
-use quokka_storage::store::rules::Rules;
+use quokka_storage::store::code::releases::ReleaseId;
+use quokka_storage::store::code::rules::Rules;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -27,7 +27,7 @@ const CALL_TIME: Duration = Duration::from_millis(50);
 const SINGLE_REFUSALS_MAX: usize = 4;
 
 /// The handlers of one entity type, with their command metrics.
-pub(super) struct ActiveHandlers {
+pub(crate) struct ActiveHandlers {
     pub handlers: Arc<dyn Handlers>,
     pub counters: CommandCounters,
     pub creations: Creations,

@@ -8,61 +8,35 @@
 //! A caller gets a durable response, a failure that certainly had no effect, or
 //! [`CommandError::OutcomeUnknown`]. A caller that disconnects affects no other caller.
 //!
-//! Reading order: a command goes through `partitions` and `queue` to the `worker`, which runs its
-//! batch (`run`), appends it (`commit`) and responds (`decide`, `conflict`). Bundles have their own
-//! scheduler, in `bundle`.
+//! A command goes from `partitions` through its `queue` to a `batch`. Bundles and transactions have
+//! their own scheduler, in `bundle`. Both load entities from `state`, run on a `snapshot`, and end
+//! in `commit`.
 
 mod alarms;
-mod append;
 mod batch;
 mod bundle;
-mod cache;
 mod cached_reads;
-mod cancelled_tasks;
 mod cause;
 mod command;
 mod commit;
-mod confirm_unrecorded;
-mod conflict;
 mod creations;
 mod erasure;
-mod events;
-mod failed;
-#[cfg(test)]
-mod fired_tests;
 mod handlers;
-mod handoff;
-#[cfg(test)]
-mod handoff_tests;
 mod in_flight;
-mod inbox;
 mod job_filters;
-mod metrics;
-#[cfg(test)]
-mod order_tests;
 mod partitions;
-mod quarantine;
 mod queue;
 mod rare;
 #[cfg(test)]
 mod read_tests;
 mod registry;
-mod respond;
-mod run;
-mod run_ahead;
 mod sentinels;
 mod shared;
 #[cfg(test)]
 mod simulation;
 mod snapshot;
-mod state_encoder;
-mod trace;
-mod turns;
-mod unique;
-mod worker;
-#[cfg(test)]
-mod worker_tests;
-mod written;
+mod state;
+mod telemetry;
 
 pub use alarms::Alarms;
 pub use bundle::{BUNDLE_LATE_MAX, Gather, fill};
@@ -73,13 +47,13 @@ pub use command::{
     BundleError, BundleResult, Bundled, Command, CommandError, CommandResult, Reference, Refusal,
     WhenFull,
 };
-pub(crate) use failed::describe;
 pub use handlers::keeps;
 pub(crate) use handlers::{is_active, matches_rules};
-pub(crate) use handoff::Handoff;
 pub use partitions::Partitions;
 pub use queue::{HeldUntilResponse, Pending};
 pub use sentinels::TASK_IS_GONE;
 pub(crate) use sentinels::{Condition, FiringError};
 pub use shared::Options;
-pub(crate) use trace::Sampled;
+pub(crate) use state::handoff::Handoff;
+pub(crate) use telemetry::failed::describe;
+pub(crate) use telemetry::trace::Sampled;

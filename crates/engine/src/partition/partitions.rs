@@ -3,16 +3,16 @@
 
 use super::alarms::Alarms;
 use super::bundle::{BundleContext, Gathering};
-use super::cache::Caches;
 use super::cached_reads::CachedDocument;
 use super::command::{BundleResult, Bundled, Command, CommandError, WhenFull};
 use super::handlers::is_active;
-use super::handoff::{Handoff, OfferedStates};
 use super::in_flight::UnderWay;
 use super::queue::{self, Envelope, HeldUntilResponse, Pending, Request};
 use super::registry::{Queue, Registry};
 use super::shared::{Options, STATES_BYTES_MAX, Shared};
-use super::trace::{Sampled, Trace};
+use super::state::cache::Caches;
+use super::state::handoff::{Handoff, OfferedStates};
+use super::telemetry::trace::{Sampled, Trace};
 use crate::failures::Failures;
 use quokka_core::transaction::Limits;
 use quokka_core::{
@@ -21,12 +21,12 @@ use quokka_core::{
 };
 use quokka_handler::job_filter::CompileFilter;
 use quokka_handler::{HandlerSet, Handlers};
-use quokka_platform::jobs::Job;
 use quokka_platform::metrics::BatchMetrics;
 use quokka_platform::opaque::Opaque;
+use quokka_platform::supervisor::Component;
 use quokka_platform::task;
 use quokka_storage::log::{Log, Validator};
-use quokka_storage::store::releases::ReleaseId;
+use quokka_storage::store::code::releases::ReleaseId;
 use quokka_storage::store::{EventStore, SqlStore, StoreError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -91,7 +91,7 @@ impl Partitions {
         // Cached responses are valid only while the log is watched for rollbacks.
         let (log, closing) = (shared.log.clone(), shared.closing.clone());
         task::spawn_tracked(&shared.workers, async move {
-            closing.run_until_cancelled(Job::RollbackCheck.run(|| log.watch())).await;
+            closing.run_until_cancelled(Component::RollbackCheck.run(|| log.watch())).await;
         });
         let shared = Arc::new(shared);
         let registry = Arc::new(Registry::new(shared.clone()));

@@ -8,7 +8,7 @@
 
 use super::cause::Overload;
 use super::command::{Command, CommandError, CommandResult, handler_time};
-use super::trace::Trace;
+use super::telemetry::trace::Trace;
 use parking_lot::Mutex;
 use quokka_core::tasks::Firing;
 use quokka_core::{CommandId, CommandResponse, EntityId};

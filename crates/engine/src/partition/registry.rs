@@ -1,18 +1,18 @@
 //! The active handlers of each entity type and the queues of its partitions. The worker of a
 //! partition starts when its queue is first needed.
 
+use super::batch::worker::Worker;
 use super::command::CommandError;
+use super::commit::turns::Turn;
 use super::handlers::ActiveHandlers;
 use super::queue::{Arrivals, Request, WaitsForStorage};
 use super::shared::{PartitionContext, Shared};
-use super::turns::Turn;
-use super::worker::Worker;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use quokka_core::transaction::Uses;
 use quokka_core::{CommandName, EntityType, Partition, ShardId};
 use quokka_handler::{HandlerSet, Targets, uses_graph};
 use quokka_platform::task;
-use quokka_storage::store::releases::ReleaseId;
+use quokka_storage::store::code::releases::ReleaseId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, mpsc};

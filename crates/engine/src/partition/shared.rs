@@ -1,14 +1,14 @@
 //! State shared by all partitions ([`Shared`]) and within one partition ([`PartitionContext`]).
 
 use super::alarms::Alarms;
-use super::cache::{CachedState, Caches};
 use super::cause::CODE_DIFFERS;
 use super::command::{Command, CommandError};
 use super::handlers::{ActiveHandlers, keeps};
-use super::handoff::OfferedStates;
 use super::in_flight::UnderWay;
 use super::queue::{Arrivals, Envelope, WaitsForStorage};
 use super::snapshot::Snapshot;
+use super::state::cache::{CachedState, Caches};
+use super::state::handoff::OfferedStates;
 use crate::failures::Failures;
 use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt};

@@ -13,7 +13,7 @@ pub(super) type HandlersByType = BTreeMap<EntityType, Arc<ActiveHandlers>>;
 
 /// What a node knew before a run read anything. `H` holds the handlers of a batch or of a group.
 #[derive(Clone)]
-pub(super) struct Snapshot<H = Arc<ActiveHandlers>> {
+pub(crate) struct Snapshot<H = Arc<ActiveHandlers>> {
     pub read_start: ReadStart,
     pub catalog: Arc<Catalog>,
     pub handlers: H,
@@ -44,7 +44,7 @@ pub(super) enum Stale {
 }
 
 /// The handlers of one run.
-pub(super) trait RunHandlers {
+pub(crate) trait RunHandlers {
     fn all(&self) -> impl Iterator<Item = &Arc<ActiveHandlers>>;
 }
 
@@ -94,8 +94,8 @@ mod tests {
     use crate::partition::simulation::account;
     use quokka_handler::native::{Entity, Rejection};
     use quokka_handler::{HandlerSet, RandomKey, Targets};
+    use quokka_storage::store::code::rules::Rules;
     use quokka_storage::store::memory::{MemoryStore, NO_FAULTS};
-    use quokka_storage::store::rules::Rules;
     use serde_json::Value;
 
     #[tokio::test]

@@ -6,8 +6,9 @@ use quokka_core::EntityType;
 use quokka_handler::Handlers;
 use quokka_handler::js::{self, Sources};
 use quokka_platform::task::BoxFuture;
-use quokka_storage::store::rules::{self, Rules};
-use quokka_storage::store::{Store, StoreError, sources};
+use quokka_storage::store::code::rules::{self, Rules};
+use quokka_storage::store::code::sources;
+use quokka_storage::store::{Store, StoreError};
 use std::sync::Arc;
 
 /// Records that this code is served under this revision of the rules.

@@ -10,7 +10,7 @@ use crate::partition::{Command, CommandError, Partitions, WhenFull};
 use quokka_core::{EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent, SystemCommand};
 use quokka_platform::task::BoxFuture;
 use quokka_storage::log::Background;
-use quokka_storage::store::rules::{self, Progress, Rules};
+use quokka_storage::store::code::rules::{self, Progress, Rules};
 use quokka_storage::store::{ServerPin, Store, StoreError, unique};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;

@@ -2,7 +2,7 @@
 
 use quokka_core::HandlerVersion;
 use quokka_handler::Handlers;
-use quokka_storage::store::rules::Rules;
+use quokka_storage::store::code::rules::Rules;
 use std::sync::Arc;
 
 /// The code that a node was given for a type.

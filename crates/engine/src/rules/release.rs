@@ -13,11 +13,12 @@ use futures_util::future::try_join_all;
 use quokka_core::EntityType;
 use quokka_handler::{HandlerSet, Handlers};
 use quokka_platform::task::BoxFuture;
-use quokka_storage::store::releases::{Pointer, ReleaseId};
-use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::code::releases::{Pointer, ReleaseId};
+use quokka_storage::store::code::rules::{self, Rules};
+use quokka_storage::store::code::sources;
 use quokka_storage::store::table::IfExists;
 use quokka_storage::store::tasks::expiry_holds::Activation;
-use quokka_storage::store::{ServerPin, Store, StoreError, sources};
+use quokka_storage::store::{ServerPin, Store, StoreError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

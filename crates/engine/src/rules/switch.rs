@@ -11,7 +11,7 @@ use super::unique_index::Building;
 use crate::partition::keeps;
 use quokka_core::EntityType;
 use quokka_handler::Handlers;
-use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::code::rules::{self, Rules};
 use quokka_storage::store::tasks::jobs;
 use quokka_storage::store::{Store, StoreError};
 use std::time::Duration;

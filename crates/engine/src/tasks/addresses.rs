@@ -6,8 +6,8 @@ use super::runner::Tasks;
 use quokka_core::tasks::JOBS;
 use quokka_core::{CollectTree, ShardId};
 use quokka_platform::calls::{self, Destination};
-use quokka_platform::jobs::Job;
 use quokka_platform::metrics::expect_calls;
+use quokka_platform::supervisor::Component;
 use quokka_storage::store::StoreError;
 use quokka_storage::store::tasks::{self, Due};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +67,7 @@ impl Tasks {
             known.push(JOBS.into());
             for address in known.iter().filter(|name| with_poller.insert(String::clone(name))) {
                 let (tasks, address) = (self.clone(), address.clone());
-                pollers.spawn(Job::Tasks.run(move || {
+                pollers.spawn(Component::Tasks.run(move || {
                     let work = Calls::new(tasks.clone(), address.clone());
                     TaskPoller::new(tasks.clone(), &address).run(work)
                 }));

@@ -5,7 +5,7 @@ use super::poller::TaskPoller;
 use super::runner::Tasks;
 use super::timers::Timers;
 use quokka_core::tasks::JOBS;
-use quokka_platform::jobs::Job;
+use quokka_platform::supervisor::Component;
 use quokka_platform::task::{self, BoxFuture};
 use quokka_storage::store::tasks::{self, TIMERS};
 use quokka_storage::store::{ServerPin, StoreError};
@@ -42,7 +42,7 @@ impl Tasks {
             let tasks = self.clone();
             let is_widened = self.has_tables() && self.widen_names().await;
             task::spawn(async move {
-                stop.run_until_cancelled(Job::Tasks.run(|| tasks.run(is_widened))).await;
+                stop.run_until_cancelled(Component::Tasks.run(|| tasks.run(is_widened))).await;
             });
         })
     }

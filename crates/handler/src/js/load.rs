@@ -4,8 +4,9 @@ use super::language::sources::{Sources, locate, module_file};
 use super::large::residents;
 use super::options::Options;
 use super::process::pool::{Pool, Start, StartError, Worker};
-use super::process::protocol::Problem;
-use super::process::protocol::{self, DocumentCommand, End, Load, Manifest, Message, Report};
+use super::process::protocol::{
+    self, DocumentCommand, End, Load, Manifest, Message, Problem, Report,
+};
 use super::{documents, engine};
 use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, Texts, uses_graph};
 use async_trait::async_trait;

@@ -8,14 +8,13 @@ use crate::random::RandomKey;
 use crate::schema::{Schema, check};
 use crate::{Description, Handlers, HandlersUnavailable, Ran, cpu};
 use async_trait::async_trait;
-use quokka_core::execute;
 use quokka_core::execute::{Decision, Execute, SchemaError, exception};
 use quokka_core::lifetime::Lifetime;
 use quokka_core::pointer::push_segment;
 use quokka_core::transaction::{Transaction, Uses};
 use quokka_core::unique::{UniqueChange, UniqueValue};
 use quokka_core::{
-    Change, CommandName, Creates, EntityId, EntityType, Failure, Json, Outcome, Work,
+    Change, CommandName, Creates, EntityId, EntityType, Failure, Json, Outcome, Work, execute,
 };
 use quokka_platform::task;
 use serde::Serialize;

@@ -2,7 +2,7 @@
 //! commands.
 
 use super::removal::Removal;
-use super::status::{Job, Task};
+use super::status::{Operation, Task};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use quokka_core::{EntityType, Member, Partition};
@@ -86,13 +86,13 @@ pub struct Archiver {
     pub(super) policy: Arc<dyn ArchivePolicy>,
     /// Without it, every entity keeps its rows.
     pub(super) removal: Option<Arc<dyn Removal>>,
-    /// Held while a job runs.
+    /// Held while an operation runs.
     running: tokio::sync::Mutex<()>,
     /// Held while a file is rewritten for an erasure.
     pub(super) rewriting: tokio::sync::Mutex<()>,
     /// See [`Archiver::take_interrupted`].
     pub(super) was_interrupted: AtomicBool,
-    job: Mutex<Job>,
+    job: Mutex<Operation>,
     /// The partition at which the last aborted run stopped.
     pub(super) gave_up_at: Mutex<Option<Partition>>,
 }
@@ -230,21 +230,21 @@ impl Archiver {
         }
     }
 
-    /// The current or most recent job.
-    pub fn job(&self) -> Job {
+    /// The current or most recent operation.
+    pub fn job(&self) -> Operation {
         self.job.lock().clone()
     }
 
-    pub(super) fn update_job(&self, update: impl FnOnce(&mut Job)) {
+    pub(super) fn update_operation(&self, update: impl FnOnce(&mut Operation)) {
         update(&mut self.job.lock());
     }
 
     /// Archives all events that are old enough, regardless of which node owns their partitions.
-    pub async fn run_all(&self) -> Result<Job, Stopped> {
+    pub async fn run_all(&self) -> Result<Operation, Stopped> {
         self.run(Scope::All).await
     }
 
-    async fn run(&self, scope: Scope) -> Result<Job, Stopped> {
+    async fn run(&self, scope: Scope) -> Result<Operation, Stopped> {
         let running = async {
             Box::pin(self.run_steps(scope))
                 .await
@@ -290,16 +290,16 @@ impl Archiver {
         })
     }
 
-    /// Waits for the running job, if any, then runs `work` and records its status.
+    /// Waits for the running operation, if any, then runs `work` and records its status.
     pub(super) async fn as_job(
         &self,
         task: Task,
         work: impl Future<Output = Result<(), Stopped>>,
-    ) -> Result<Job, Stopped> {
+    ) -> Result<Operation, Stopped> {
         let _running = self.running.lock().await;
-        self.update_job(|job| *job = Job::begin(task));
+        self.update_operation(|it| *it = Operation::begin(task));
         let ended = ServerPin::now().scope(work).await;
-        self.update_job(|job| job.end(ended.as_ref().err().map(ToString::to_string)));
+        self.update_operation(|it| it.end(ended.as_ref().err().map(ToString::to_string)));
         ended.map(|()| self.job())
     }
 }

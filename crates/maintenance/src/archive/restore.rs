@@ -6,7 +6,7 @@
 use super::archiver::{Archiver, Stopped};
 use super::clear::{self, Versions};
 use super::prune::DELETE_MAX;
-use super::status::{Job, Task};
+use super::status::{Operation, Task};
 use quokka_core::{EntityType, StoredEvent};
 use quokka_platform::clock::micros;
 use quokka_platform::task::BoxFuture;
@@ -20,7 +20,7 @@ use std::time::SystemTime;
 
 impl Archiver {
     /// Restores all archived events to their tables, so that the archive can be disabled.
-    pub fn restore(&self) -> BoxFuture<'_, Result<Job, Stopped>> {
+    pub fn restore(&self) -> BoxFuture<'_, Result<Operation, Stopped>> {
         Box::pin(async move { self.as_job(Task::Restore, self.restore_files()).await })
     }
 
@@ -80,7 +80,7 @@ impl Archiver {
                 restore::insert_if(&*self.store, &file.partition, events, Some(&condition)).await?;
                 self.erase_restored(&file.partition.entity_type, events).await?;
                 erased_callers::erase_in_restored(&*self.store, &file.partition, events).await?;
-                self.update_job(|job| job.events += events.len() as u64);
+                self.update_operation(|it| it.events += events.len() as u64);
                 throttle.pause().await;
             }
         }

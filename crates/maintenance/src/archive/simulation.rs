@@ -139,7 +139,7 @@ impl Node {
         Node { store, partitions, archiver: archiver.with_removal(limit.clone()) }
     }
 
-    /// Completes what a frozen or killed job has begun, if a command may be waiting for that.
+    /// Completes what a frozen or killed operation has begun, if a command may be waiting for that.
     async fn take_over(&self, was_needed: &mut bool) -> ! {
         loop {
             tokio::time::sleep(Duration::from_millis(30)).await;
@@ -237,7 +237,7 @@ impl Model {
     }
 }
 
-/// Lets a job wait this many times. Returns whether it has ended.
+/// Lets an operation wait this many times. Returns whether it has ended.
 async fn advance(job: &mut BoxFuture<'_, ()>, mut waits: u32) -> bool {
     std::future::poll_fn(|context| match job.as_mut().poll(context) {
         Poll::Pending if waits > 0 => {
@@ -257,7 +257,7 @@ async fn simulate(seed: u64, has_files: bool, has_retention: bool) {
     }
     let mut jobs: [Option<BoxFuture<'_, ()>>; 2] = [None, None];
     for step in 0..600 {
-        // The third writer and the second job are frozen for most of the time.
+        // The third writer and the second operation are frozen for most of the time.
         let node = &nodes[[0, 0, 0, 0, 0, 0, 0, 1, 1, 1, 2][rng.random_range(0..11)]];
         let job = usize::from(rng.random_ratio(1, 5));
         let earlier = rng.random_range(0..model.events.len().max(1));
@@ -290,7 +290,7 @@ async fn simulate(seed: u64, has_files: bool, has_retention: bool) {
             55 => jobs[job] = None,
             _ => {
                 let archiver = &nodes[3 + job].archiver;
-                // A job that another has overtaken may fail.
+                // An operation that another has overtaken may fail.
                 let run = || Box::pin(async { drop(archiver.run_all().await) }) as _;
                 if advance(jobs[job].get_or_insert_with(run), rng.random_range(0..24)).await {
                     jobs[job] = None;

@@ -14,8 +14,8 @@ use std::fmt;
 pub struct ArchiveStatus {
     /// Sorted by name.
     pub entity_types: Vec<TypeStatus>,
-    /// The current or most recent job on this node.
-    pub job: Job,
+    /// The current or most recent operation on this node.
+    pub job: Operation,
 }
 
 /// `GET /v1/admin/archive?sizes=true`.
@@ -41,7 +41,11 @@ pub struct TableStatus {
 
 impl Sizes {
     /// Measures all event tables.
-    pub async fn read(store: &dyn Store, known: &Catalog, job: Job) -> Result<Sizes, StoreError> {
+    pub async fn read(
+        store: &dyn Store,
+        known: &Catalog,
+        job: Operation,
+    ) -> Result<Sizes, StoreError> {
         let mut tables = BTreeMap::new();
         for name in store.tables().await? {
             let partitions = known.partitions().filter(|it| it.entity_type == name);
@@ -92,7 +96,7 @@ pub struct FileStatus {
     pub name: String,
 }
 
-/// The kind of an archive job.
+/// The kind of an archive operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Task {
@@ -105,18 +109,18 @@ pub enum Task {
     Restore,
 }
 
-/// An archive job.
+/// An archive operation.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub struct Job {
-    /// Identifies the job on this node.
+pub struct Operation {
+    /// Identifies the operation on this node.
     pub id: String,
-    /// The kind of job.
+    /// The kind of operation.
     pub task: Task,
     /// Whether it is still running.
     pub running: bool,
     /// How many events were archived, read or restored so far.
     pub events: u64,
-    /// The error that stopped the job, if any.
+    /// The error that stopped the operation, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// A message for each damaged file.
@@ -124,10 +128,10 @@ pub struct Job {
     pub damaged: Vec<String>,
 }
 
-impl Job {
-    /// Creates a running job.
-    pub(super) fn begin(task: Task) -> Job {
-        Job { id: xid::new().to_string(), task, running: true, ..Job::default() }
+impl Operation {
+    /// Creates a running operation.
+    pub(super) fn begin(task: Task) -> Operation {
+        Operation { id: xid::new().to_string(), task, running: true, ..Operation::default() }
     }
 
     pub(super) fn end(&mut self, error: Option<String>) {
@@ -137,7 +141,7 @@ impl Job {
 
 impl ArchiveStatus {
     /// Summarizes the files in a node's catalog.
-    pub fn new(known: &Catalog, job: Job) -> ArchiveStatus {
+    pub fn new(known: &Catalog, job: Operation) -> ArchiveStatus {
         let of_type = |(entity_type, (files, events, bytes)): (&EntityType, (usize, u64, u64))| {
             TypeStatus { entity_type: entity_type.to_string(), events, files, bytes }
         };
@@ -245,7 +249,7 @@ mod tests {
         };
         let status = ArchiveStatus {
             entity_types: vec![of_type("account", 1200), of_type("a", 5)],
-            job: Job::default(),
+            job: Operation::default(),
         };
         let expected = "\
 ENTITY TYPE        EVENTS    FILES         BYTES

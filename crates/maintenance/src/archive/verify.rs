@@ -1,7 +1,7 @@
 //! Finds damaged files, and entities that were erased only in the table or only in a file.
 
 use super::archiver::{Archiver, Stopped};
-use super::status::{Job, Task};
+use super::status::{Operation, Task};
 use quokka_core::{EntityId, StoredEvent};
 use quokka_platform::task::BoxFuture;
 use quokka_storage::log::Catalog;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 impl Archiver {
     /// Reads all files, and reports those that are damaged.
-    pub fn verify(&self) -> BoxFuture<'_, Result<Job, Stopped>> {
+    pub fn verify(&self) -> BoxFuture<'_, Result<Operation, Stopped>> {
         Box::pin(async move { self.as_job(Task::Verify, self.verify_files()).await })
     }
 
@@ -26,7 +26,7 @@ impl Archiver {
                 Err(error) if error.is_dropped() => None,
                 Err(error) => Some(error.to_string()),
             };
-            self.update_job(|job| {
+            self.update_operation(|job| {
                 job.events += file.events();
                 job.damaged.extend(damage);
             });

@@ -317,7 +317,7 @@ impl Archiver {
         }
         self.archive.metrics.events.increment(file.events());
         self.archive.metrics.bytes.increment(file.bytes);
-        self.update_job(|job| job.events += file.events());
+        self.update_operation(|it| it.events += file.events());
         Ok(Some(Arc::new(file)))
     }
 }

@@ -4,7 +4,7 @@
 //! hold that lasts more than a few seconds, so a killed repair does not block them.
 
 use quokka_core::EntityType;
-use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::code::rules::{self, Rules};
 use quokka_storage::store::{Store, StoreError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -11,7 +11,7 @@ use quokka_engine::rules::active;
 use quokka_handler::{Handlers, system_commands};
 use quokka_storage::log::DocumentScan;
 use quokka_storage::store::StoreError;
-use quokka_storage::store::rules::{self, Rules};
+use quokka_storage::store::code::rules::{self, Rules};
 use quokka_storage::store::unique::{self, Entities};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

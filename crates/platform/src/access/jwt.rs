@@ -18,7 +18,7 @@ use super::refusal::{Reason, Refusal};
 use super::role::Roles;
 use super::settings::Jwt;
 use super::token::{self, Hash};
-use crate::jobs::Job;
+use crate::supervisor::Component;
 use key::{Identity, Key};
 use keys::{Change, Keys};
 use parking_lot::Mutex;
@@ -126,7 +126,7 @@ impl JwtCallers {
                 self.keys.pause().await;
             }
         };
-        self.retired.run_until_cancelled(Job::JwtKeys.run(follow)).await;
+        self.retired.run_until_cancelled(Component::JwtKeys.run(follow)).await;
     }
 
     /// Authenticates a token. Returns `None` if it is invalid.

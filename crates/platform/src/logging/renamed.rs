@@ -3,7 +3,7 @@
 /// The former path of each module, and its current one.
 pub(super) const RENAMED: &[(&str, &str)] = &[
     ("quokka_engine::feed::tail", "quokka_storage::log::tail"),
-    ("quokka_engine::partition::group_commit", "quokka_engine::partition::commit"),
+    ("quokka_engine::partition::group_commit", "quokka_engine::partition::batch::commit"),
     ("quokka_engine::rules::index", "quokka_engine::rules::unique_index"),
     ("quokka_engine::rules::keeper", "quokka_engine::rules::activator"),
     ("quokka_engine::rules::reshaper", "quokka_engine::rules::migrator"),

@@ -8,9 +8,9 @@ use hyper::header::CONTENT_TYPE;
 use quokka_core::EntityType;
 use quokka_handler::cpu;
 use quokka_platform::access::{Access, Area, Right};
-use quokka_platform::jobs::{self, Failure};
 use quokka_platform::metrics;
 use quokka_platform::program::{self, Program};
+use quokka_platform::supervisor::{self, Failure};
 use serde::Serialize;
 use std::borrow::Cow;
 
@@ -98,13 +98,13 @@ pub(crate) async fn ready(shared: &Shared, access: &Access) -> HttpResult {
     let code = code
         .filter(|code| access.name().is_some() || code.release.is_some() || !warnings.is_empty());
     warnings.extend(left_out);
-    report_jobs(&jobs::failing(), &mut reasons, &mut warnings);
+    report_components(&supervisor::failing(), &mut reasons, &mut warnings);
     readiness(reasons, stopped, warnings, code)
 }
 
-fn report_jobs(failures: &[Failure], reasons: &mut Vec<Reason>, warnings: &mut Vec<Reason>) {
+fn report_components(failures: &[Failure], reasons: &mut Vec<Reason>, warnings: &mut Vec<Reason>) {
     for failure in failures {
-        let name = failure.job.name();
+        let name = failure.component.name();
         let detail = format!("the background job {name} has panicked recently; check the log");
         let list = if failure.prevents_readiness() { &mut *reasons } else { &mut *warnings };
         list.push(Reason { code: "job-failing", detail: detail.into() });
@@ -211,17 +211,17 @@ mod tests {
 
     #[test]
     fn only_an_essential_job_that_keeps_panicking_makes_the_node_unready() {
-        use jobs::Job::{Archive, Code};
-        for (job, panics, status, list) in
+        use supervisor::Component::{Archive, Code};
+        for (component, panics, status, list) in
             [(Code, 1, 200, "warnings"), (Code, 3, 503, "reasons"), (Archive, 100, 200, "warnings")]
         {
             let (mut reasons, mut warnings) = (Vec::new(), Vec::new());
-            report_jobs(&[Failure { job, panics }], &mut reasons, &mut warnings);
+            report_components(&[Failure { component, panics }], &mut reasons, &mut warnings);
             let response = readiness(reasons, Vec::new(), warnings, None).unwrap();
             let body: serde_json::Value = serde_json::from_slice(response.body().bytes()).unwrap();
             assert_eq!(response.status().as_u16(), status, "{body}");
             assert_eq!(body[list][0]["code"], "job-failing");
-            assert!(body[list][0]["detail"].as_str().unwrap().contains(job.name()));
+            assert!(body[list][0]["detail"].as_str().unwrap().contains(component.name()));
         }
     }
 

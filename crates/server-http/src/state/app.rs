@@ -24,7 +24,7 @@ use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
 use quokka_engine::rules::Migrator;
 use quokka_engine::tasks::Tasks;
-use quokka_maintenance::archive::status::Job;
+use quokka_maintenance::archive::status::Operation;
 use quokka_maintenance::archive::{Archiver, Stopped};
 use quokka_maintenance::erasure::Eraser;
 use quokka_platform::access::{Access, Callers};
@@ -120,7 +120,7 @@ pub(crate) struct Shared {
     pub subscriptions: Subscriptions,
     pub quotas: Arc<Quotas>,
     /// The archive jobs, indexed by task.
-    pub archive_tasks: [Arc<Coalesced<Result<Job, Stopped>>>; 3],
+    pub archive_tasks: [Arc<Coalesced<Result<Operation, Stopped>>>; 3],
     /// Limits concurrent erasures.
     pub erasures: Arc<Semaphore>,
     /// Limits concurrent CSV downloads.

@@ -6,8 +6,8 @@ use quokka_core::{EntityType, NodeId};
 use quokka_engine::cluster::Status;
 use quokka_engine::rules::UniqueBuild;
 use quokka_storage::store::StoreError;
-use quokka_storage::store::releases::ReleaseId;
-use quokka_storage::store::sources::Files;
+use quokka_storage::store::code::releases::ReleaseId;
+use quokka_storage::store::code::sources::Files;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -17,12 +17,10 @@ use crate::config::Settings;
 use quokka_codegen::Declared;
 use quokka_codegen::changes::Described;
 use quokka_core::EntityType;
-use quokka_engine::rules::dry_run;
 use quokka_engine::rules::dry_run::Report;
-use quokka_engine::rules::{RulesError, active};
+use quokka_engine::rules::{RulesError, active, dry_run};
 use quokka_engine::tasks::check_pending;
-use quokka_handler::uses_graph;
-use quokka_handler::{HandlerSet, RandomKey, js};
+use quokka_handler::{HandlerSet, RandomKey, js, uses_graph};
 use quokka_platform::program::SCHEMA;
 use quokka_platform::task::BoxFuture;
 use quokka_platform::tls::{Certificates, install_provider};
@@ -135,7 +133,7 @@ async fn active_release(
         false => store::open_as_it_is(&store_options(config)?).await.ok(),
     };
     let Some(store) = opened else { return Ok(None) };
-    let pointer = store::rules::pointer(&*store).await.map_err(RulesError::from)?;
+    let pointer = store::code::rules::pointer(&*store).await.map_err(RulesError::from)?;
     let Some(id) = pointer.id else { return Ok(None) };
     let (config, options) = (Arc::new(config.clone()), options.clone());
     let code = Loader { config, options, store, deploys: false }.release(id, true).await?;
@@ -181,7 +179,7 @@ pub fn check_documents(config: &Settings) -> BoxFuture<'_, Result<(String, u64),
             return Err(ServeError::NotUpgraded);
         }
         let (log, mut lines, mut all) = (Log::new(store.clone()), Vec::new(), 0);
-        let mut rules = store::rules::read(&*store).await.map_err(RulesError::from)?;
+        let mut rules = store::code::rules::read(&*store).await.map_err(RulesError::from)?;
         for (name, handlers) in handlers.iter().filter(|(name, _)| tables.contains(name)) {
             let rules = rules.remove(name).unwrap_or_default();
             let before =

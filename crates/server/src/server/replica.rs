@@ -3,7 +3,7 @@
 use super::error::ServeError;
 use super::storage::store_options;
 use crate::config::{Settings, StorageUrl};
-use quokka_platform::jobs::Job;
+use quokka_platform::supervisor::Component;
 use quokka_storage::log::{Log, Replica, ReplicaError, open_replica, refuse_vitess};
 use quokka_storage::store::{self, Inspection, OpenError, Options, Store};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl Watched {
         let replica = Arc::new(Replica::new(log.clone(), config.storage.replica_lag_max));
         let (options, receiver) = watch::channel(options);
         let state = (replica.clone(), primary.clone(), receiver);
-        let task = Job::Replica.spawn(state, |(replica, primary, options)| async move {
+        let task = Component::Replica.spawn(state, |(replica, primary, options)| async move {
             replica.watch(&*primary, options).await
         });
         Ok(Some(Watched { replica, options, _task: task }))

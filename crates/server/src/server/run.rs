@@ -31,16 +31,16 @@ use quokka_maintenance::archive::{self, Archiver};
 use quokka_maintenance::erasure::{CallerEraser, Eraser};
 use quokka_platform::access::Callers;
 use quokka_platform::hooks::Hooks;
-use quokka_platform::jobs::{self, Job};
 use quokka_platform::metrics;
 use quokka_platform::program::{self, Program};
+use quokka_platform::supervisor::{self, Component};
 use quokka_platform::tls::{Certificates, install_provider};
 use quokka_platform::traces::Tracer;
 use quokka_server_http::{self as http, App, Health, Reload};
 use quokka_storage::log::Log;
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::directory::Directory;
-use quokka_storage::store::releases::Pointer;
+use quokka_storage::store::code::releases::Pointer;
 use quokka_storage::store::{self, Store};
 use quokka_views::code::generated;
 use quokka_views::{Arrival, View, Views};
@@ -116,7 +116,7 @@ async fn prepare_code(
 ) -> Result<(Code, Pointer), ServeError> {
     let (config, store) = (&*loader.config, &*loader.store);
     let load = async || {
-        let pointer = store::rules::pointer(store).await?;
+        let pointer = store::code::rules::pointer(store).await?;
         let code = match pointer.id {
             None => loader.files(compiled.clone(), pointer.revision == 0).await?,
             Some(id) if compiled.is_none() => {
@@ -277,14 +277,15 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     let serving = Arc::new(Serving::new(parts, pointer, digest));
     // These stop before the accepted commands are drained.
     let mut jobs = vec![
-        Job::Upkeep.spawn(tasks.clone(), Tasks::keep_gauges),
-        Job::Upkeep.spawn(serving.clone(), |it| async move { it.check_tasks_at_startup().await }),
-        Job::Upkeep.spawn((), |()| metrics::timeline::record()),
-        Job::Upkeep
+        Component::Upkeep.spawn(tasks.clone(), Tasks::keep_gauges),
+        Component::Upkeep
+            .spawn(serving.clone(), |it| async move { it.check_tasks_at_startup().await }),
+        Component::Upkeep.spawn((), |()| metrics::timeline::record()),
+        Component::Upkeep
             .spawn(partitions.clone(), |it| async move { it.failures().follow(it.log()).await }),
-        Job::Deliveries.spawn(deliveries.clone(), |it| async move { it.run().await }),
-        Job::Migrations.spawn(migrator.clone(), |it| async move { it.follow().await }),
-        Job::Migrations
+        Component::Deliveries.spawn(deliveries.clone(), |it| async move { it.run().await }),
+        Component::Migrations.spawn(migrator.clone(), |it| async move { it.follow().await }),
+        Component::Migrations
             .spawn((migrator.clone(), config.entities.allow_expiry.clone()), |(it, allowed)| {
                 scan_for_expiry(it.store, it.cluster, allowed)
             }),
@@ -292,7 +293,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     let policy = Arc::new(ArchivePolicy { cluster: cluster.clone(), views: views.clone() });
     let archiver = archiver(&config, &archive, &store, policy, &deliveries);
     let state = (archiver.clone(), background.clone());
-    jobs.push(Job::Archive.spawn(state, |(it, stop)| async move { it.follow(stop).await }));
+    jobs.push(Component::Archive.spawn(state, |(it, stop)| async move { it.follow(stop).await }));
     let eraser = Arc::new(Eraser {
         store: store.clone(),
         partitions: partitions.clone(),
@@ -304,11 +305,11 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     let caller_eraser = Arc::new(CallerEraser::new(store.clone(), &eraser));
     // These run until the end: commands that drain during shutdown may still need new code.
     let _lasting_jobs = [
-        Job::Code.spawn(activator, |it| async move { it.follow().await }),
-        Job::Code.spawn(serving.clone(), |it| async move { it.follow().await }),
-        Job::Erasure.spawn(eraser.clone(), |it| async move { it.follow().await }),
-        Job::Erasure.spawn(caller_eraser, |it| async move { it.follow().await }),
-        Job::Certificates.spawn(certificates.clone(), Certificates::follow),
+        Component::Code.spawn(activator, |it| async move { it.follow().await }),
+        Component::Code.spawn(serving.clone(), |it| async move { it.follow().await }),
+        Component::Erasure.spawn(eraser.clone(), |it| async move { it.follow().await }),
+        Component::Erasure.spawn(caller_eraser, |it| async move { it.follow().await }),
+        Component::Certificates.spawn(certificates.clone(), Certificates::follow),
     ];
     let reloadable = (!is_compiled).then(|| serving.clone());
     let reload = reloadable.clone().map(reload);
@@ -411,7 +412,7 @@ fn reload(serving: Arc<Serving>) -> Reload {
 /// Installs the metrics recorder and sets the constant metrics.
 fn install_metrics(config: &Settings) -> Result<PrometheusHandle, ServeError> {
     let handle = metrics::install()?;
-    jobs::register_metrics();
+    supervisor::register_metrics();
     quokka_platform::invariant::register_metrics();
     let Program { version, commit, schema } = Program::this();
     metrics::node::build(version, commit, schema);

@@ -9,8 +9,8 @@
 //! [`Log::refresh_catalog`](super::Log::refresh_catalog), and runs its commands again.
 
 use super::filter::{CachedFilter, Filter};
-use crate::store::releases::Pointer;
-use crate::store::rules::Rules;
+use crate::store::code::releases::Pointer;
+use crate::store::code::rules::Rules;
 use arc_swap::ArcSwapOption;
 use quokka_core::{EntityType, Partition};
 use std::collections::{BTreeMap, HashMap};

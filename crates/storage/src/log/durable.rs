@@ -7,7 +7,7 @@ use super::published::Published;
 use super::rollback_state::Memory;
 use super::rows::Rows;
 use super::throttle::{Background, Clients, Throttle};
-use crate::store::rules::Rules;
+use crate::store::code::rules::Rules;
 use crate::store::{EventStore, StoreError};
 use quokka_core::{CommandId, EntityId, EntityKey, EntityType, Partition, ShardCount};
 use quokka_platform::opaque::Opaque;

@@ -41,7 +41,6 @@ mod rollback;
 mod rollback_state;
 mod rows;
 mod sequence;
-mod shared_heads;
 mod states;
 mod tail;
 mod throttle;

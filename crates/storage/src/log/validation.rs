@@ -9,13 +9,15 @@
 //! was the newest while its partition ended at some event is still the newest if the partition ends
 //! at that same event. The entities of all other partitions are validated one by one.
 
-use super::shared_heads::SharedHeads;
+pub(super) mod shared_heads;
+
 use super::{Log, ReadStart};
 use crate::store::StoreError;
 use crate::store::shared_reads::{ByEntity, ReadRows, SharedReads};
 use parking_lot::Mutex;
 use quokka_core::{EntityId, EntityType, Head, Partition, ShardId, Version};
 use quokka_platform::task;
+use shared_heads::SharedHeads;
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

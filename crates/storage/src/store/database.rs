@@ -167,7 +167,7 @@ pub trait SqlStore: Send + Sync + 'static {
     }
 
     /// Makes a type's table permanently reject appends by binaries that do not know its
-    /// [`super::rules`]. Those binaries leave `shape` NULL. Idempotent.
+    /// [`super::code::rules`]. Those binaries leave `shape` NULL. Idempotent.
     async fn fence_shapeless_writers(&self, _entity_type: &EntityType) -> Result<(), StoreError> {
         Ok(())
     }

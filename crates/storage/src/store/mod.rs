@@ -16,6 +16,7 @@
 //! [`conformance`] holds the tests that every implementation passes, and [`memory`] a store for
 //! simulations. Neither is behind a feature, which would make the tests rebuild every crate above.
 
+pub mod code;
 pub mod conformance;
 mod database;
 pub mod deliveries;
@@ -30,15 +31,12 @@ pub mod memory;
 pub mod mysql;
 mod open;
 pub mod prune;
-pub mod releases;
 pub mod restore;
-pub mod rules;
 mod samples;
 pub mod scan;
 mod server_pin;
 pub(crate) mod shared_reads;
 pub mod sizes;
-pub mod sources;
 pub mod sql;
 pub mod sqlite;
 pub mod summaries;

@@ -15,8 +15,8 @@ use crate::updating::updater::{self, Updater};
 use crate::views::{LiveView, Views};
 use quokka_core::{EntityType, Partition};
 use quokka_platform::backoff::Backoff;
-use quokka_platform::jobs::{Job, Supervisor};
 use quokka_platform::metrics::ViewMetrics;
+use quokka_platform::supervisor::{Component, Supervisor};
 use quokka_platform::task;
 use quokka_storage::log::Background;
 use quokka_storage::store::ServerPin;
@@ -88,7 +88,7 @@ pub(crate) fn start(views: Views, view: EntityType, generation: Generation) -> U
     running.send_modify(|views| views.push(view.clone()));
     task::spawn_tracked(&views.0.tasks, async move {
         // After a panic, the registry starts a new task.
-        let _ = Supervisor::new(Job::Views).attempt(run).await;
+        let _ = Supervisor::new(Component::Views).attempt(run).await;
         running.send_modify(|views| {
             if let Some(at) = views.iter().position(|other| *other == view) {
                 views.swap_remove(at);

@@ -16,8 +16,8 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quokka_core::EntityType;
 use quokka_handler::HandlerSet;
-use quokka_platform::jobs::Job;
 use quokka_platform::opaque::Opaque;
+use quokka_platform::supervisor::Component;
 use quokka_platform::task;
 use quokka_storage::store::{ServerPin, StoreError};
 use std::collections::{BTreeMap, HashSet};
@@ -79,7 +79,7 @@ impl Views {
         let views = Views(Arc::new(Opaque::new(inner)));
         views.serve(modules, handlers, arrival);
         let running = views.clone();
-        task::spawn_tracked(&views.0.tasks, Job::Views.run(move || running.clone().run()));
+        task::spawn_tracked(&views.0.tasks, Component::Views.run(move || running.clone().run()));
         views
     }
 

@@ -4,13 +4,12 @@
 
 mod branches;
 pub mod fields;
-pub(crate) mod flaws;
 pub mod index_or_scan;
 pub mod period;
 pub mod predicate;
-pub(crate) mod relevance;
 mod route;
 pub mod scan;
 pub(crate) mod slots;
 mod states;
 pub mod warning;
+pub(crate) mod warnings_of_view;

@@ -9,10 +9,10 @@
 mod compare;
 mod condition;
 mod groups;
-mod observed;
 pub(crate) mod plan;
 pub mod single;
 mod virtual_columns;
+mod warnings;
 
 use super::fields::Fields;
 use super::predicate::Predicate;
@@ -26,7 +26,6 @@ use crate::sink::query::{Field, Filter, Group, GroupQuery, Index, Ordering, Quer
 use crate::sink::{Sink, SinkError};
 use compare::SortKey;
 use condition::{Candidate, Condition, WORK_MAX};
-use observed::Observed;
 use plan::Source;
 use quokka_engine::partition::Partitions;
 use quokka_storage::log::Background;
@@ -34,6 +33,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::task::yield_now;
 use virtual_columns::VirtualColumns;
+use warnings::Observed;
 
 /// The default of `views.scan_max`.
 pub const ROWS_DEFAULT_MAX: usize = 50_000;

@@ -1,4 +1,7 @@
 //! Tells a caller why a result may not be what the query meant.
+//!
+//! `warnings_of_view` finds the causes that hold for all rows, and `scan::warnings` those in the
+//! rows that a scan has read.
 
 use serde::Serialize;
 

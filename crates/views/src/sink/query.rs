@@ -1,8 +1,7 @@
 //! Queries on the rows of a view, and the planner that chooses an index.
 
-use crate::definition::search;
 use crate::definition::value::{Kind, Value};
-use crate::definition::{Definition, INDEX_COLUMNS_MAX, INDEXES_MAX, KEY};
+use crate::definition::{Definition, INDEX_COLUMNS_MAX, INDEXES_MAX, KEY, search};
 use std::collections::BTreeMap;
 
 /// A field of a row that a query refers to.

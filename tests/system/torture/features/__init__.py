@@ -19,9 +19,9 @@ A module defines the hooks that it needs, and is added to NAMES. `me` is a `clie
 
 import importlib
 
-NAMES = """service commands bundles mixed log responses reads feed unique reshape erasure timers
-    calls webhooks transactions archive views totals deliveries queries secrets releases
-    lifetime jobs mistakes tools""".split()
+NAMES = """service commands bundles mixed log responses reads feed unique reshape erasure
+    tasks.timers tasks.calls webhooks transactions archive views totals deliveries queries secrets
+    releases lifetime tasks.jobs mistakes tools""".split()
 
 
 def modules():

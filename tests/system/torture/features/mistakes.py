@@ -94,7 +94,7 @@ ACTIONS = {migrate_under_job: 4, use_wrong_expires: 6, shift_clocks: 6}
 
 
 async def pending(me):
-    """Cancels the jobs that wait because of a migration. `features.jobs` waits for all to end."""
+    """Cancels the jobs that wait because of a migration. `tasks.jobs` waits for all to end."""
     condition = "entity_type = 'ticket' AND address = 'quokka-jobs' AND reason LIKE '%resume%'"
     for (name,) in await me.cluster.engine.rows(f"SELECT name FROM quokka_tasks WHERE {condition}"):
         await me.request(me.any_node(), "DELETE", f"/v1/admin/jobs/{OPEN[0]}/{name}")

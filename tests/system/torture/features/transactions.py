@@ -15,7 +15,7 @@ from events import Events
 from features.bundles import OPENING_BALANCE, money
 from features.commands import random_timeout, send_bulk
 from features.mixed import Draw
-from features.timers import firing
+from features.tasks.timers import firing
 from history import UNAVAILABLE, History, Record
 from model import PAYERS
 from plants import first_event, plants

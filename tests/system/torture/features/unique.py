@@ -11,7 +11,7 @@ from collections.abc import Callable
 import model
 from client import Client, entity_of
 from events import Events
-from features.timers import firing
+from features.tasks.timers import firing
 from history import History, Record
 from plants import damages, first_event, plants
 

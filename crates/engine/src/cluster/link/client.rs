@@ -21,7 +21,7 @@ use hyper::Response;
 use hyper::body::Incoming;
 use quokka_core::Member;
 use quokka_platform::backoff::Backoff;
-use quokka_platform::jobs::Job;
+use quokka_platform::supervisor::Component;
 use quokka_platform::task;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl Link {
         let reconnector =
             Reconnector { owner: owner.clone(), context, state: state.clone(), stop: stop.clone() };
         // Detached, so that requests in flight can complete after the link is dropped.
-        task::spawn(async move { Job::Forwarding.run(|| reconnector.run(&first)).await });
+        task::spawn(async move { Component::Forwarding.run(|| reconnector.run(&first)).await });
         Link { owner, state, stop }
     }
 

@@ -1,11 +1,11 @@
 //! The state that all bundles of a node share.
 
 use super::blocked::BlockedPartitions;
-use super::callees::Callees;
-use super::costs::Costs;
-use super::gathering::Gathering;
-use super::guesses::Guesses;
-use super::prefetch::Prefetcher;
+use super::prediction::callees::Callees;
+use super::prediction::costs::Costs;
+use super::prediction::gathering::Gathering;
+use super::prediction::guesses::Guesses;
+use super::prediction::prefetch::Prefetcher;
 use super::queue::BundleQueue;
 use super::request::Bundle;
 use super::run_ahead::LatestAhead;

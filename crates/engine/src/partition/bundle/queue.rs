@@ -2,7 +2,7 @@
 //! one entity cost little more than one. Each consecutive failure halves the next group. A group
 //! holds either bundles or transactions, and only a share of the transactions of each command.
 
-use super::costs::Costs;
+use super::prediction::costs::Costs;
 use super::request::Bundle;
 use crate::partition::command::Bundled;
 use crate::partition::shared::{LARGE_MIN, STATES_BYTES_MAX};

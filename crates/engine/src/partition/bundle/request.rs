@@ -13,13 +13,13 @@ use crate::partition::cause::Overload;
 use crate::partition::command::{
     BundleError, BundleResult, Bundled, CommandError, CommandResult, Refusal, handler_time,
 };
-use crate::partition::failed::Ended;
 use crate::partition::handlers::ActiveHandlers;
-use crate::partition::metrics;
 use crate::partition::queue::{Envelope, RETRY_AFTER};
 use crate::partition::rare::Rare;
 use crate::partition::shared::Shared;
-use crate::partition::trace::Trace;
+use crate::partition::telemetry::failed::Ended;
+use crate::partition::telemetry::metrics;
+use crate::partition::telemetry::trace::Trace;
 use quokka_core::transaction::Limit;
 use quokka_core::{
     BundleId, CommandId, CommandName, CommandResponse, EntityKey, EntityType, EventOutcome, Replay,

@@ -1,6 +1,6 @@
 //! Passes the states that a group writes to the next one, while its append is in flight.
 
-use crate::partition::written::Written;
+use crate::partition::commit::written::Written;
 use arc_swap::ArcSwapOption;
 use std::sync::Arc;
 

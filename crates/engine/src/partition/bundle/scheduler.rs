@@ -6,18 +6,18 @@
 //! Groups that only read cannot conflict, so they run concurrently with each other.
 
 use super::address::Address;
+use super::attempt::group::{AttemptResult, Group};
 use super::blocked::Admission;
 use super::context::{BundleContext, READERS_MAX};
-use super::group::{AttemptResult, Group};
 use super::indices::FIRST;
 use super::queue::Taken;
 use super::request::{Bundle, Caller};
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError};
 use crate::partition::queue::{Envelope, RETRY_AFTER};
-use crate::partition::trace::{Sampled, Trace};
+use crate::partition::telemetry::trace::{Sampled, Trace};
 use quokka_core::{EntityType, Partition};
 use quokka_platform::backoff::Backoff;
-use quokka_platform::jobs::Job;
+use quokka_platform::supervisor::Component;
 use quokka_platform::task;
 use quokka_storage::store::StoreError;
 use std::future::pending;
@@ -128,7 +128,7 @@ impl BundleContext {
             let context = self.clone();
             task::spawn_tracked(
                 &self.shared.workers,
-                Job::Bundles.run(move || context.clone().serve_queue()),
+                Component::Bundles.run(move || context.clone().serve_queue()),
             );
         }
     }

@@ -6,10 +6,10 @@
 
 use super::address::{Address, Expect};
 use super::context::BundleContext;
-use super::guesses::Target;
 use super::plan;
+use super::prediction::guesses::Target;
+use crate::partition::commit::written::Written;
 use crate::partition::snapshot::{HandlersByType, Snapshot};
-use crate::partition::written::Written;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use quokka_core::transaction::{Fetched, Wanted};

@@ -1,10 +1,11 @@
 //! Loads modules, and keeps their idle realms.
 
 use super::schema_cache::SchemaCache;
+use crate::js::language::analysis::set_fields;
 use crate::js::language::context::LoadContext;
+use crate::js::language::lints;
 use crate::js::language::module::Module;
 use crate::js::language::sources::module_file;
-use crate::js::language::{lints, set_fields};
 use crate::js::process::protocol::{End, Input, Load, Loading, Message, Problem, VIEWS_DIRECTORY};
 use crate::js::process::watchdog::{Shared, cpu_time};
 use quokka_core::EntityType;

@@ -1,8 +1,8 @@
 //! Reads and validates the exports of a module.
 
-use super::migration_names::duplicate_name;
+use super::analysis::migration_names::duplicate_name;
+use super::analysis::self_contained::is_self_contained;
 use super::prelude::Prelude;
-use super::self_contained::is_self_contained;
 use super::sources::locate;
 use crate::CommandSchemas;
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};

@@ -3,11 +3,12 @@
 //! Only the handler's own body is analyzed, including local aliases of parts of the state and
 //! request. Functions that it calls are not. [`locale`] searches the module and all its imports.
 
+mod nullable;
+mod task_names;
+
 use super::locale;
 use super::module::Module;
-use super::nullable;
 use super::sources::location_of;
-use super::task_names;
 use crate::integers::{Integers, SchemaNode};
 use crate::js::process::protocol::{Manifest, Problem};
 use crate::schema::Schema;

@@ -73,7 +73,7 @@ pub struct Library(Scripts);
 impl Library {
     /// Creates a library of these files and [`MODULE`].
     pub fn new(mut files: BTreeMap<String, String>) -> Library {
-        files.insert(MODULE.into(), include_str!("test_module.js").into());
+        files.insert(MODULE.into(), include_str!("test_file/test_module.js").into());
         Library(Scripts::new(Sources { files, modules: Vec::new() }.with_built_in().files, |_| ()))
     }
 }

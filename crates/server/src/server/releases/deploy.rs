@@ -12,7 +12,7 @@ use quokka_engine::rules::Checked;
 use quokka_handler::HandlerSet;
 use quokka_platform::clock::now_micros;
 use quokka_server_http::releases::{CodeRequest, Deployed, Override, ReleaseRequest};
-use quokka_storage::store::releases::{self, Pointer, Release};
+use quokka_storage::store::code::releases::{self, Pointer, Release};
 use quokka_storage::store::{ServerPin, format};
 use std::time::Duration;
 

@@ -7,8 +7,9 @@ use quokka_core::EntityType;
 use quokka_core::event_json::time_text;
 use quokka_engine::rules::unique_builds;
 use quokka_server_http::releases::{ListedRelease, Releases};
-use quokka_storage::store::releases::{self, Pointer, Release};
-use quokka_storage::store::{StoreError, rules};
+use quokka_storage::store::StoreError;
+use quokka_storage::store::code::releases::{self, Pointer, Release};
+use quokka_storage::store::code::rules;
 
 /// How many later releases are searched for the one that added a migration.
 const SEARCHED_MAX: u64 = 1000;

@@ -3,7 +3,7 @@
 use quokka_core::{CollectTree, EntityType};
 use quokka_handler::HandlerSet;
 use quokka_storage::store::StoreError;
-use quokka_storage::store::releases::Release;
+use quokka_storage::store::code::releases::Release;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};

@@ -19,7 +19,7 @@ use quokka_platform::hooks::Hooks;
 use quokka_platform::opaque::Opaque;
 use quokka_platform::task;
 use quokka_server_http::releases::{OwnFiles, ServedCode};
-use quokka_storage::store::releases::{Pointer, ReleaseId};
+use quokka_storage::store::code::releases::{Pointer, ReleaseId};
 use quokka_views::{Arrival, Views};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,7 +3,8 @@
 use super::list::{Changes, FORMAT_MARKER, File};
 use super::reader::Archive;
 use crate::log::catalog::{Catalog, Entries};
-use crate::store::{StoreError, rules};
+use crate::store::StoreError;
+use crate::store::code::rules;
 use quokka_core::Partition;
 use quokka_platform::task::BoxFuture;
 use std::collections::HashMap;

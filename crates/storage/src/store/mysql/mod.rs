@@ -14,20 +14,16 @@
 //! and each event table has the name of its entity type.
 
 mod address;
-mod append_all;
+mod append;
 mod averages;
 mod barrier;
 mod connect;
-mod cross_shard;
 mod database_shard;
 mod dialect;
 mod event_tables;
 mod failures;
 mod fence;
 mod findings;
-mod gap_guards;
-mod group_commit;
-mod guards;
 mod lease;
 mod listing;
 mod migrate;
@@ -39,7 +35,6 @@ mod requirements;
 mod rows;
 mod statement;
 mod store;
-mod tasks;
 mod vitess;
 mod write_health;
 

@@ -1,14 +1,14 @@
 //! The store for one MySQL or MariaDB server.
 
 use super::address::Address;
-use super::append_all::Sending;
+use super::append::append_all::Sending;
+use super::append::group_commit::Combiner;
 use super::averages::Averages;
 use super::barrier::Barrier;
 use super::event_tables;
 use super::failures::{read_error, setup_error};
 use super::fence::{fence, fence_shapeless};
 use super::findings::{clock_offset, findings};
-use super::group_commit::Combiner;
 use super::listing::Scan;
 use super::newest::{self, CHUNK, Newest, rows_within, sorted_unique};
 use super::open::{self, Changes};

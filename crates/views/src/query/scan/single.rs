@@ -5,8 +5,8 @@
 
 use super::RESULT_BYTES_MAX;
 use super::condition::{Candidate, Condition, WORK_MAX};
-use super::observed::Observed;
 use super::virtual_columns::VirtualColumns;
+use super::warnings::Observed;
 use crate::collection::columns::{self, Columns};
 use crate::collection::documents::ELEMENTS;
 use crate::definition::ColumnSet;

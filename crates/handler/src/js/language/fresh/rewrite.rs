@@ -509,7 +509,7 @@ mod tests {
         let (x, y) = (set(&["default", "a"]), set(&["s", "default"]));
         parsed.complete(&set(&["c", "n", "s"]), &[&x, &y, &y]).unwrap_err();
         parsed.complete(&set(&["c", "n", "s", "z"]), &[&x, &y, &y]).unwrap();
-        let form = parsed.form(&[0, 1, 1], &set(&["c", "s", "z"])).unwrap();
+        let form = parsed.form(&[0, 1, 1], &set(&["c", "s", "z"]));
         let (prefix, rest) = form.text.split_at(form.shift as usize);
         assert_eq!(
             prefix,

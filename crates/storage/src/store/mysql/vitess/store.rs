@@ -5,9 +5,10 @@ use super::shards::{Layout, Shards, grouped};
 use super::{fence, vindexes};
 use crate::store::error::{AppendError, StoreError};
 use crate::store::events::event_weight;
-use crate::store::mysql::append_all::fence_of;
+use crate::store::mysql::append::append_all::fence_of;
+use crate::store::mysql::append::cross_shard;
+use crate::store::mysql::newest;
 use crate::store::mysql::store::MysqlStore;
-use crate::store::mysql::{cross_shard, newest};
 use crate::store::{
     Content, End, EventStore, Heads, KeptState, Listing, LogNow, StateChain, WithChain,
 };
@@ -20,7 +21,7 @@ use quokka_core::{
     CommandId, EntityId, EntityType, Event, EventPosition, Head, LogIdentity, Partition,
     ShardCount, ShardId, StoredEvent, Version,
 };
-use quokka_platform::jobs::Job;
+use quokka_platform::supervisor::Component;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use tokio_util::task::AbortOnDropHandle;
@@ -41,8 +42,8 @@ pub(in crate::store::mysql) struct VitessStore {
 impl VitessStore {
     pub(super) fn new(shards: Shards, changes_nothing: bool) -> VitessStore {
         let shards = Arc::new(shards);
-        let watching =
-            Job::DatabaseShards.spawn(shards.clone(), |shards| async move { shards.watch().await });
+        let watching = Component::DatabaseShards
+            .spawn(shards.clone(), |shards| async move { shards.watch().await });
         VitessStore { shards, copied_fence: Mutex::default(), changes_nothing, _watching: watching }
     }
 

@@ -1,0 +1,111 @@
+//! What a worker does while its batch commits.
+
+use crate::partition::simulation::{Counter, account, command, node_with, run_to_string};
+use crate::partition::{Partitions, Pending, WhenFull};
+use async_trait::async_trait;
+use quokka_core::Work;
+use quokka_handler::native::{Context, Entity, Rejection};
+use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, RandomKey};
+use quokka_storage::store::EventStore;
+use quokka_storage::store::memory::{MemoryStore, NO_FAULTS};
+use serde_json::Value;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::time::sleep;
+
+const COMMIT: Duration = Duration::from_millis(500);
+const BATCH_BYTES_MAX: usize = 4000;
+
+/// A node with slow commits, and the number of times that its handler has run.
+fn node() -> (Partitions, Arc<AtomicUsize>) {
+    let store = MemoryStore::simulated(1, 1, NO_FAULTS);
+    *store.append_takes.lock() = COMMIT;
+    let runs = Arc::new(AtomicUsize::new(0));
+    let counted = runs.clone();
+    let count = move |_: Value, _: &mut Value, _: &Context<'_>| {
+        Ok::<_, Rejection>(counted.fetch_add(1, Ordering::Relaxed))
+    };
+    let code = Entity::new("account").creates_if_missing("count", count);
+    let code =
+        HandlerSet::from([(account(), code.build(RandomKey::of(store.identity())).unwrap())]);
+    (node_with(&store, code, |options| options.batch_bytes_max = BATCH_BYTES_MAX), runs)
+}
+
+async fn submit(node: &Partitions, id: usize, padding: usize) -> Pending {
+    let command = command("a", &id.to_string(), &format!("count {:?}", "x".repeat(padding)));
+    node.submit(&account(), command, WhenFull::Refuse).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn commands_run_ahead_once_enough_have_arrived() {
+    let (node, runs) = node();
+    let mut sent = Vec::new();
+    // A quarter of the committing batch is enough.
+    for (arrivals, expected) in [(8, 8), (1, 8), (1, 10), (2, 12)] {
+        for _ in 0..arrivals {
+            sent.push(submit(&node, sent.len(), 0).await);
+        }
+        sleep(COMMIT / 8).await;
+        assert_eq!(runs.load(Ordering::Relaxed), expected);
+    }
+    for pending in sent {
+        pending.answer().await.unwrap();
+    }
+    assert_eq!(runs.load(Ordering::Relaxed), 12);
+}
+
+/// Handlers whose second chunk panics.
+struct PanicsOnce(Arc<dyn Handlers>, AtomicUsize);
+
+#[async_trait]
+impl Handlers for PanicsOnce {
+    fn description(&self) -> &Description {
+        self.0.description()
+    }
+
+    async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
+        assert_ne!(self.1.fetch_add(1, Ordering::Relaxed), 1, "an intended panic");
+        self.0.run(work).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_while_running_ahead_fails_neither_batch() {
+    let store = MemoryStore::simulated(1, 1, NO_FAULTS);
+    *store.append_takes.lock() = COMMIT;
+    let code = Arc::new(PanicsOnce(Counter::set()[&account()].clone(), AtomicUsize::new(0)));
+    let node = node_with(&store, HandlerSet::from([(account(), code.clone() as _)]), |_| {});
+    let (first, second) = tokio::join!(run_to_string(&node, "a", "1", "add 1"), async {
+        sleep(COMMIT / 8).await;
+        run_to_string(&node, "a", "2", "add 2").await
+    });
+    assert_eq!([first, second], ["v1 1 First", "v2 3 First"]);
+    assert_eq!(code.1.load(Ordering::Relaxed), 3);
+}
+
+/// Retries count towards the size of the next batch without joining it. A worker that kept trying
+/// to gather would never yield, so only another thread can time it out.
+#[test]
+fn retries_that_fill_the_next_batch_do_not_stall_the_worker() {
+    let (done, is_done) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        retry_during_a_commit();
+        done.send(())
+    });
+    is_done.recv_timeout(Duration::from_secs(120)).unwrap();
+}
+
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn retry_during_a_commit() {
+    let (node, runs) = node();
+    let mut sent = vec![submit(&node, 0, BATCH_BYTES_MAX / 4).await];
+    sleep(COMMIT / 8).await;
+    for _ in 0..8 {
+        sent.push(submit(&node, 0, BATCH_BYTES_MAX / 4).await);
+    }
+    for pending in sent {
+        assert_eq!(pending.answer().await.unwrap().0.version, 1);
+    }
+    assert_eq!(runs.load(Ordering::Relaxed), 1);
+}

@@ -1,0 +1,5 @@
+//! The tables of deployed code: its `sources`, its `releases`, and the `rules` that it enforces.
+
+pub mod releases;
+pub mod rules;
+pub mod sources;

@@ -1,0 +1,1 @@
+"""The features that run commands later: timers, outgoing calls and jobs."""
