@@ -2,24 +2,31 @@
 
 use hyper::{Method, Request, Version};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Finished turns are evicted when the map has more entries than this.
-const TURNS_KEPT: usize = 256;
-
 /// Orders the commands of one HTTP/2 connection, whose requests otherwise run concurrently.
 #[derive(Default)]
-pub(super) struct CommandTurns(Mutex<HashMap<String, CancellationToken>>);
+pub(super) struct CommandTurns(Arc<Mutex<Waiting>>);
+
+#[derive(Default)]
+struct Waiting {
+    count: u64,
+    /// The commands that are neither queued nor have failed, by entity and in order of arrival. The
+    /// token of an entity's first one is cancelled.
+    by_entity: HashMap<String, BTreeMap<u64, CancellationToken>>,
+}
 
 /// A request extension: a command's turn among those for the same entity on its connection.
 #[derive(Clone)]
 pub(crate) struct CommandTurn(Arc<OrderSlot>);
 
 struct OrderSlot {
-    before: Option<CancellationToken>,
-    over: CancellationToken,
+    waiting: Arc<Mutex<Waiting>>,
+    entity: String,
+    number: u64,
+    is_first: CancellationToken,
 }
 
 impl CommandTurns {
@@ -29,14 +36,17 @@ impl CommandTurns {
             return;
         }
         let Some(entity) = entity_of(request.uri().path()).map(str::to_owned) else { return };
-        let over = CancellationToken::new();
-        let mut turns = self.0.lock();
-        if turns.len() > TURNS_KEPT {
-            turns.retain(|_, turn| !turn.is_cancelled());
+        let (mut waiting, is_first) = (self.0.lock(), CancellationToken::new());
+        waiting.count += 1;
+        let number = waiting.count;
+        let line = waiting.by_entity.entry(entity.clone()).or_default();
+        if line.is_empty() {
+            is_first.cancel();
         }
-        let before = turns.insert(entity, over.clone());
-        drop(turns);
-        request.extensions_mut().insert(CommandTurn(Arc::new(OrderSlot { before, over })));
+        line.insert(number, is_first.clone());
+        drop(waiting);
+        let slot = OrderSlot { waiting: self.0.clone(), entity, number, is_first };
+        request.extensions_mut().insert(CommandTurn(Arc::new(slot)));
     }
 }
 
@@ -48,22 +58,32 @@ fn entity_of(path: &str) -> Option<&str> {
 }
 
 impl CommandTurn {
-    /// Waits until the previous command is queued or has failed.
+    /// Waits until all earlier commands are queued or have failed.
     pub(crate) async fn wait(&self) {
-        if let Some(before) = &self.0.before {
-            before.cancelled().await;
-        }
+        self.0.is_first.cancelled().await;
     }
 
     /// Marks the command as queued, which releases the next one.
     pub(crate) fn finish(&self) {
-        self.0.over.cancel();
+        self.0.leave();
+    }
+}
+
+impl OrderSlot {
+    fn leave(&self) {
+        let by_entity = &mut self.waiting.lock().by_entity;
+        let Some(line) = by_entity.get_mut(&self.entity) else { return };
+        line.remove(&self.number);
+        match line.first_key_value() {
+            Some((_, first)) => first.cancel(),
+            None => drop(by_entity.remove(&self.entity)),
+        }
     }
 }
 
 impl Drop for OrderSlot {
     fn drop(&mut self) {
-        self.over.cancel();
+        self.leave();
     }
 }
 
@@ -101,11 +121,18 @@ mod tests {
     }
 
     #[test]
-    fn finished_turns_are_evicted() {
-        let turns = CommandTurns::default();
-        for number in 0..10 * TURNS_KEPT {
-            drop(turn(&turns, &format!("/v1/entities/account/{number}/open")));
+    fn in_any_order_of_failures_only_the_earliest_command_may_continue() {
+        for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            let turns = CommandTurns::default();
+            let mut all = [(); 4].map(|()| turn(&turns, "/v1/entities/account/a/charge"));
+            for failed in order {
+                all[failed] = None;
+                let may_continue =
+                    all.iter().flatten().map(|it| it.wait().now_or_never().is_some());
+                assert!(may_continue.enumerate().all(|(at, may)| may == (at == 0)), "{order:?}");
+            }
+            drop(all);
+            assert!(turns.0.lock().by_entity.is_empty());
         }
-        assert!(turns.0.lock().len() <= TURNS_KEPT + 1);
     }
 }
