@@ -1,6 +1,7 @@
 //! `quokka view`: lists, rebuilds or drops views, and retries or skips their dead letters. The
 //! table is the `Display` of [`ViewsStatus`].
 
+use super::tasks::escaped;
 use crate::tools::client::{Client, Trust};
 use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
 use anyhow::{Context, ensure};
@@ -87,11 +88,15 @@ pub(super) async fn run(args: &ViewArgs) -> anyhow::Result<()> {
         ViewAction::Retry { name, entity } => dead_letters(&client, name, "retry", entity).await?,
         ViewAction::Skip { name, entity } => dead_letters(&client, name, "skip", entity).await?,
         ViewAction::Drop { name } => {
-            let response = client.delete(&format!("/v1/admin/views/{name}")).await?;
+            let response = client.delete(&path(name)).await?;
             (response, format!("{name} was dropped"))
         }
     };
     print_response(args.json, &response, text)
+}
+
+fn path(view: &str) -> String {
+    format!("/v1/admin/views/{}", escaped(view))
 }
 
 async fn dead_letters(
@@ -100,8 +105,9 @@ async fn dead_letters(
     action: &str,
     entity: &Option<String>,
 ) -> anyhow::Result<(Value, String)> {
-    let query = entity.as_ref().map(|entity| format!("?entity={entity}")).unwrap_or_default();
-    let path = format!("/v1/admin/views/{name}/dead-letters/{action}{query}");
+    let query =
+        entity.as_ref().map(|entity| format!("?entity={}", escaped(entity))).unwrap_or_default();
+    let path = format!("{}/dead-letters/{action}{query}", path(name));
     let response: Value = client.post(&path, &()).await?;
     let count = &response["dead_letters"];
     let text = format!("{count} dead letters queued; `quokka view list` shows the progress");
@@ -110,7 +116,7 @@ async fn dead_letters(
 
 /// Starts a rebuild, and waits until readers see the new generation.
 async fn rebuild(client: &Client, name: &str) -> anyhow::Result<(Value, String)> {
-    let response: Value = client.post(&format!("/v1/admin/views/{name}/rebuild"), &()).await?;
+    let response: Value = client.post(&format!("{}/rebuild", path(name)), &()).await?;
     let bar = progress_bar(Some(0), "{pos} of {len} events, {per_sec:0}");
     let mut stuck_since = None;
     loop {

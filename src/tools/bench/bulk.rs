@@ -261,7 +261,9 @@ impl Stream<'_> {
             line.last.clone_from(&kind);
             match is_temporary {
                 true => self.retry(line),
-                false => self.settle(&line, Settled::Failed(kind.clone())),
+                false => {
+                    self.settle(&line, Settled::given_up(kind.clone(), line.may_have_happened))
+                }
             }
         }
         self.resume = Instant::now() + head.retry_after.unwrap_or(PAUSE_MIN * 4).min(PAUSE_MAX);

@@ -236,6 +236,12 @@ async fn failed_events_become_dead_letters(db: TestDb) {
         })
     };
     until(&server, "/v1/admin/views/by_owner/dead-letters", is_back).await;
+    // No part of an argument is lost on its way into the URL.
+    for (view, entity) in [("by_owner", "account/a1#2"), ("by_owner/dead-letters/skip#", "a/b")] {
+        let mut skip = std::process::Command::new(env!("CARGO_BIN_EXE_quokka"));
+        skip.args(["view", "skip", view, "--entity", entity, "--url", &server.base]);
+        assert!(!skip.output().unwrap().status.success(), "{view} {entity}");
+    }
     // Skipping the event unblocks the next one.
     admin(&server, "by_owner/dead-letters/skip?entity=account/a1").await;
     until(&server, "/v1/views/by_owner/a1", |found| found["document"] == json!({ "balance": 55 }))
