@@ -1,4 +1,4 @@
-//! Jobs that work on events after they were committed. None of them is on the path of a command.
+//! Background work on events after they were committed. None of it is on the path of a command.
 //!
 //! - [`archive`] moves old events to files, and back.
 //! - [`erasure`] removes an entity from tables, views and files.

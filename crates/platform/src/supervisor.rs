@@ -4,6 +4,10 @@
 //! A component handles its own errors. If it panics, the supervisor logs and counts that, and starts the
 //! component again after a pause, so a component must be able to start over from stored state. Until it has run
 //! for a while without a panic, it is listed by [`failing`], which the readiness check reports.
+//!
+//! A component that only one node should run, such as a view or a delivery, checks `Cluster::owns`.
+//! The task of a live query is not a component, because it ends with its subscribers. Nor are the
+//! threads that write to SQLite and summarize repeated log lines.
 
 use crate::backoff::Backoff;
 use crate::metrics;

@@ -3,11 +3,11 @@
 //! A view is a [`Definition`] and a function that maps an event to changes of rows. Each version of
 //! its code, and each rebuild, creates a *generation* with its own rows in a [`sink`]. A new
 //! generation replaces the current one once it has caught up. The view of a queryable type is
-//! [`generated`].
+//! generated (`code::generated`).
 //!
 //! [`Views`] updates the views that this node owns, and tells readers where the rows are.
-//! Ownership is only a hint: two updaters cost work, never correctness. `updater.rs` explains why
-//! no event is lost, and [`document`] why none is applied twice.
+//! Ownership is only a hint: two updaters cost work, never correctness. `updating::updater`
+//! explains why no event is lost, and `rows::merge` why none is applied twice.
 
 pub mod audit;
 pub mod catalog;

@@ -1,4 +1,7 @@
 //! The positions of views in the log, and waiting until a view reaches a position.
+//!
+//! A token names only the event of a transaction's root. If that event is one of several, the wait
+//! also covers the current heads of the view's types.
 
 use super::catalog::{Generation, GenerationStatus};
 use super::owners::ProgressRequest;

@@ -1,8 +1,9 @@
 //! Transactions: commands that run commands of other entities and read their states.
 //!
-//! Calls are nested: the `driver` runs a callee while its caller waits, so each handler runs once.
-//! It does no I/O. Its [`Host`] runs each command as a [`Work`](crate::Work) and supplies entities,
-//! so the server and its handler processes get identical results.
+//! Calls are nested: the `driver` runs a callee, in a realm of its own, while its caller waits, so
+//! each handler runs once. It does no I/O. Its [`Host`] runs each command as a
+//! [`Work`](crate::Work) and supplies entities, so the server and its handler processes get
+//! identical results.
 //!
 //! Transactions run one after another in a `world` of states in memory. A host may guess an entity
 //! instead of loading it ([`Fetched`]), and an unknown unique value is assumed to be free. Both

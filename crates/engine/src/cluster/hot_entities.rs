@@ -1,5 +1,6 @@
 //! Detects hot entities: those that many recent bundles use. Bundles that share one are forwarded
-//! to its owner, where they queue and commit together. On separate nodes they would conflict.
+//! to its owner, where they queue and commit together. On separate nodes they would conflict. All
+//! other bundles run where they arrive.
 //!
 //! The counts are a hint: a wrong count only affects performance.
 

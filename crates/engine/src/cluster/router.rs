@@ -10,6 +10,10 @@
 //! commands. A shard's route therefore changes only when all commands on the old route have
 //! completed, and new commands wait for that. They do not wait for clients to read the responses,
 //! so a stalled client delays no one else.
+//!
+//! To keep that order, an owner never reruns a command whose link has closed (`drop_unwanted` in
+//! `partition::batch::verdicts`). A command can still be recorded after later ones if its first run
+//! is waiting for the database, or if a retry has joined it.
 
 use super::hot_entities::BusyEntities;
 use super::link::{Handled, Link, LinkContext, RemotePending, Sent, SessionHandle};

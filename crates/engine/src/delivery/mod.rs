@@ -2,6 +2,8 @@
 //!
 //! A position is stored only after the receiver has acknowledged everything before it, and by
 //! compare-and-set. So no event is skipped, and two owners or a crash cause only duplicates.
+//!
+//! A delivery runs on the node that owns its name.
 
 mod batch_size;
 mod deliveries;

@@ -1,4 +1,4 @@
-//! Runs the jobs of each configured delivery: its sender, and the measurement of its lag.
+//! Runs the components of each configured delivery: its sender, and the measurement of its lag.
 
 use super::deliveries::{Deliveries, Delivery, DeliveryError};
 use super::sender::Sender;

@@ -1,4 +1,7 @@
 //! The active handlers of an entity type, and statistics of their calls.
+//!
+//! Handlers know the release that they were loaded for, and may write only while the pointer names
+//! it (`may_write`).
 
 use super::creations::Creations;
 use quokka_core::expiry::EXPIRED;

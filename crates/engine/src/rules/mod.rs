@@ -5,6 +5,10 @@
 //! with the `active` code, tests it on stored documents (`dry_run`), builds its `unique_index`, and
 //! performs the `switch`. Other nodes then load that code from the database. A `release` does the
 //! same for the code of all types at once. [`Migrator`] migrates the documents.
+//!
+//! A writer with older code fails its next append after the switch, reads the new rules, and waits
+//! for code that enforces them. An append that changes unique values is then a database
+//! transaction, sent in one packet like a bundle. Other appends remain one `INSERT`.
 
 mod activator;
 pub mod active;

@@ -1,4 +1,7 @@
 //! Sends the command of a task and records the result.
+//!
+//! The command id identifies the task's row, so the node that handles the command needs no other
+//! information.
 
 use super::runner::Tasks;
 use crate::cluster::{Pending, RequestSender};

@@ -3,6 +3,8 @@
 //! The owner of a shard runs the tasks that its entities have set, with one `poller` for timers and
 //! one per address. Their commands take the normal write path, whose append decides whether a task
 //! runs (see [`quokka_core::tasks`]). Two owners, or a paused one, therefore only cost performance.
+//!
+//! Because each address has its own poller, a dead destination delays nothing else.
 
 mod addresses;
 mod calls;

@@ -1,4 +1,4 @@
-//! Schedules archive jobs. They run one at a time, and are throttled so that they do not slow down
+//! Schedules archive runs. They run one at a time, and are throttled so that they do not slow down
 //! commands.
 
 use super::removal::Removal;

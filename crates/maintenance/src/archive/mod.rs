@@ -9,6 +9,8 @@
 //!
 //! A run first applies `retention`. After archiving, it removes the rows that `prune` has to leave
 //! (`compact`), and replaces small files (`merge`).
+//!
+//! `restore` reverses the archiving, for `quokka archive restore`.
 
 mod archiver;
 pub mod clear;

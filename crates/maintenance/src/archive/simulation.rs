@@ -1,4 +1,4 @@
-//! Nodes with stale caches and catalogs run commands while other nodes remove rows. Those jobs are
+//! Nodes with stale caches and catalogs run commands while other nodes remove rows. Those runs are
 //! frozen, resumed and killed between any two of their statements. A model checks every response.
 //!
 //! Guards the invariants keys-decide, original-response and dense-log for rows that no longer

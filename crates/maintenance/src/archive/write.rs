@@ -1,4 +1,6 @@
 //! Writes old events to files, and adds the files to the catalog.
+//!
+//! An event is written once it is old enough and all views have passed it.
 
 use super::archiver::{Archiver, Scope, Stopped};
 use super::files::new_name;

@@ -1,4 +1,9 @@
 //! The steps of an erasure.
+//!
+//! The order is `close`, `views`, `events`, `files` and `cleanup`. Views skip the entity from
+//! `views` on. Its rows are found in the source index, never by user code, and `cleanup` ends only
+//! when a pass over them finds nothing. The archive neither empties nor deletes the entity's events
+//! before `files`, because the earlier steps read its history.
 
 use crate::archive::Archiver;
 use quokka_core::{EntityId, EntityKey, EventPosition, Partition, Version};

@@ -1,5 +1,8 @@
 //! Turns an incoming webhook into a command. Each delivery has an entity of its own, so the unique
 //! keys of the log detect repeated deliveries.
+//!
+//! The entity id and the command id are derived from what was signed, and from any `id_headers`.
+//! Webhooks therefore need no table.
 
 use super::verify::{Scheme, Verifier};
 use crate::calls::exposed;

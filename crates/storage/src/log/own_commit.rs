@@ -1,4 +1,7 @@
 //! A commit of this node, as its writer passes it to the tail, which then need not read it back.
+//!
+//! This is possible because the database reports the commit time with its acknowledgement. On
+//! SQLite and Vitess, the events are read back.
 
 use super::entry::Entry;
 use super::states::reconstruct_from;

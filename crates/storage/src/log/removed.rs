@@ -2,6 +2,8 @@
 //!
 //! For an entity without a row, the filters of the known files decide whether it is new. That
 //! catalog may be stale, but an append that relies on it then fails the fence.
+//!
+//! Versions that do not check the filters find a gap in the catalog, and stop.
 
 use super::archive::Archive;
 use super::archive::list::{Changes, Stage};

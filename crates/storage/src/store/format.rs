@@ -14,8 +14,8 @@
 //!
 //! **Binaries before format 5** do not know about archived events, and would treat an archived
 //! command as new. Before a table loses a row, it therefore starts rejecting writes from format 2
-//! binaries, the only released ones (`fence`). Until then, older binaries that are already running
-//! continue to work, but they can no longer start.
+//! binaries, the only released ones (`fence_old_writers`). Until then, older binaries that are
+//! already running continue to work, but they can no longer start.
 //!
 //! This binary reads what they write. Format 2 binaries leave the bundle columns NULL, so the
 //! events of their bundles look like single commands. Format 3 binaries assume that the newest row

@@ -1,17 +1,19 @@
-//! Prevents a job from writing data derived from commits that the database has lost.
+//! Prevents an operation from writing data derived from commits that the database has lost.
 //!
 //! A running database server never loses a commit. Commits are lost only in a failover or a
 //! restart, which leaves a consistent, shorter history. So it is enough to know whether the server
 //! has changed, not what was lost.
 //!
 //! Every write through [`super::SqlStore`] includes a server-side check that it runs on the server
-//! process that the node knew when the job began. The check needs no state in the database, covers
-//! every table, and works behind a proxy that keeps connections open. Once it fails, every later
-//! write of the job fails too, so the job must restart from the stored state. A write outside of
-//! any job is its own job.
+//! process that the node knew when the operation began. The check needs no state in the database,
+//! covers every table, and works behind a proxy that keeps connections open. Once it fails, every
+//! later write of the operation fails too, so it must restart from the stored state. A write
+//! outside of any operation is its own operation.
 //!
 //! Appends do not need this, because each one identifies the events that it depends on
 //! ([`quokka_core::Needs`]).
+//!
+//! An operation that keeps state between statements runs in `ServerPin::now().scope(…)`.
 
 use super::error::StoreError;
 use std::time::Instant;

@@ -3,6 +3,10 @@
 //! The view has one row for each document, which is replaced whole by each event. Its mapper
 //! accepts every state: a value that does not fit its column is `null` there, and intact in the
 //! state. The column [`UNFIT`] records it, so that queries can warn.
+//!
+//! The view is named `_TYPE`. Generations, offsets, erasure and `verify` work as for any view, and
+//! the write path does not know about it. Its definition is its code: columns are named by their
+//! paths in the state, so any node can run any generation from the catalog.
 
 use super::module::{Map, Mapped, Module};
 use crate::collection::columns::{self, Columns};

@@ -2,8 +2,8 @@
 //!
 //! To add a column type, start at [`Kind`]. Compiler errors then lead to the tables and indexes of
 //! the sinks. They do not reveal code that handles only some types: what can be indexed
-//! (`definition`), the length limit of indexed strings (`change`), how the sinks compare and sum,
-//! and which comparisons and aggregates a query may use (`http::endpoints::views`).
+//! (`definition`), the length limit of indexed strings (`rows::change`), how the sinks compare and
+//! sum, and which comparisons and aggregates a query may use (`endpoints::views` in `server-http`).
 //! `docs/guides/views.md` lists the types for users.
 
 use jiff::Timestamp;

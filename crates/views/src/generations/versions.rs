@@ -3,6 +3,8 @@
 //! Under a release, that is the version of the release. Otherwise new code wins: a version that was
 //! served before, and has been replaced since, starts no generation unless an operator asks for it.
 //! The node then runs the code in the catalog.
+//!
+//! A node confirms the pointer before it adds a generation for the version of a release.
 
 use crate::catalog::{Code, Generation, GenerationStatus};
 use crate::code::module::Module;

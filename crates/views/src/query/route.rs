@@ -1,4 +1,8 @@
 //! Decides how a query gets its result: from a total, an index, several indexes, or a scan.
+//!
+//! A predicate runs in the database if a total, an index or one index for each alternative serves
+//! all of it. On every route, a caller's id range is part of the SQL, so nothing depends on other
+//! documents.
 
 use super::branches::{Branches, Planner};
 use super::fields::Fields;

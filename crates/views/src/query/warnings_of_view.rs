@@ -1,5 +1,8 @@
 //! Finds what affects the queries of a view, whatever rows they read: stored values that do not fit
 //! their columns, and migrations in progress.
+//!
+//! Each row records which of its values do not fit, in an indexed column. The warnings come from
+//! that index.
 
 use super::index_or_scan::Select;
 use super::warning::{Cause, Warning};

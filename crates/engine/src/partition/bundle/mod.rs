@@ -6,6 +6,14 @@
 //!
 //! A `transaction` is scheduled and committed as a bundle whose only known command is its root. It
 //! gets its other entities while it runs (`supply`), helped by `prediction`.
+//!
+//! A group has one run of the handlers and one database transaction, so a thousand bundles on the
+//! same entity cost little more than one. Each event carries its bundle's id and size, and its own
+//! index.
+//!
+//! The commands of a bundle are known in advance, so they go to the handlers in batches. On the
+//! driver of transactions they would be slower, and would need a round trip for each command if
+//! they mix Rust and JavaScript.
 
 mod address;
 mod attempt;

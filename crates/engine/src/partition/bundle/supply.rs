@@ -3,6 +3,9 @@
 //! A cached entity is supplied at once. One that is probably new is assumed not to exist. Any other
 //! gets a stand-in, which makes its transaction a scout. Only a slow transaction, which runs alone,
 //! waits for the database.
+//!
+//! A stand-in is the state of another entity. A scout continues only to reveal which entities it
+//! uses.
 
 use super::address::{Address, Expect};
 use super::context::BundleContext;

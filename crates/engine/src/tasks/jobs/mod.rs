@@ -3,6 +3,10 @@
 //! A job walks the ids of the event table in order, so it depends on no index. All its commands
 //! have the same command id, and the unique key alone ensures that a document gets at most one.
 //! The stored progress only saves work: any node may repeat any part, and counts what it finds.
+//!
+//! A job is a task with its own poller, and its progress is in `quokka_jobs`. Each command is
+//! conditional on the version that matched the filter. If an entity changes too often for that, its
+//! worker evaluates the filter (`partition::job_filters`).
 
 mod dry_run;
 mod operate;

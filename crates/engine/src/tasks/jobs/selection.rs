@@ -1,4 +1,8 @@
 //! Finds the documents that a job covers.
+//!
+//! The filter takes a patched state from the cache only if the walk has found that very event to be
+//! the newest. Otherwise it reads the state, and hands it off to the command's batch
+//! (`partition::state::handoff`).
 
 use crate::partition::Handoff;
 use crate::tasks::runner::Tasks;

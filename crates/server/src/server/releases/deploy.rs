@@ -1,4 +1,8 @@
 //! Changes the active release: a deploy, a rollback, or `releases off`.
+//!
+//! The node that receives a deploy loads the code, runs the checks and stores a draft. It then asks
+//! the other nodes to load the draft, which only shortens the switch. One statement activates it
+//! (`store::code::rules`).
 
 use super::checks::DIRECTORY;
 use super::error::CodeError;

@@ -3,8 +3,9 @@
 //! A release is a numbered `manifest` of versions, whose sources are in the database. A `loader`
 //! turns files, uploads and releases into the same `Code`. [`Serving`] follows the pointer to the
 //! active release. It also `deploy`s: it runs the `checks`, has its `peers` load the code, and
-//! moves the pointer. Startup, reloads and deploys share one list of `findings`. Correctness rests
-//! on the fence alone ([`quokka_engine::rules`]), so a node that misses any of this is only late.
+//! moves the pointer. Startup, reloads and deploys share one list of checks (`shared_checks`).
+//! Correctness rests on the fence alone ([`quokka_engine::rules`]), so a node that misses any of
+//! this is only late.
 
 mod checks;
 mod deploy;

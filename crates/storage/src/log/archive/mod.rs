@@ -12,6 +12,7 @@
 //!
 //! Each file has a membership filter with 36 bits per command id. It is stored in the database and
 //! cached by the nodes that need it. A command therefore reads a file only if it is recorded there.
+//! That lookup runs outside the command's batch.
 
 pub mod directory;
 mod entities;

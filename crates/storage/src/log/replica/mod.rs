@@ -3,8 +3,8 @@
 //! Nothing depends on the replica. If it is unavailable, slow, lagging or suspect, reads go to the
 //! primary. Only the primary can prove that the log is corrupt. The replica is never written to.
 //!
-//! - `watch` admits the replica while it is a copy of this log, and `heartbeat` measures its lag.
-//! - `admitted` runs a read with a timeout, if the replica has every event that the read requires.
+//! - `lag` admits the replica while it is a copy of this log, and `heartbeat` measures its lag.
+//! - `cooldown` runs a read with a timeout, if the replica has every event that the read requires.
 //! - `catch_up` reads pages for followers. The primary confirms each page, so the result is the
 //!   same as from the primary.
 //! - `source` reads entities for callers that accept stale reads, without querying the primary.

@@ -2,6 +2,8 @@
 //!
 //! A poll costs the database about as much for a type without new events as for a busy one. So it
 //! covers the types that other nodes have written to recently, and the quiet ones only in turns.
+//!
+//! A request that must see all commits polls only its own types.
 
 use quokka_core::{EntityType, Partition};
 use std::collections::{BTreeSet, HashMap, HashSet};

@@ -4,6 +4,10 @@
 //! writer with outdated rules therefore cannot append, at no extra cost per INSERT.
 //!
 //! One more row is the [`Pointer`] to the active release, which the fence protects in the same way.
+//!
+//! To activate a release, one statement numbers its draft, moves the pointer, changes the rules of
+//! all types and replaces the fence. It has no effect if the pointer or the rules have changed
+//! since the checks of the deploy.
 
 use super::releases::{self, Pointer};
 use crate::store::format::{COMPACT, OLDEST_SCHEMA, WITH_RELEASE};

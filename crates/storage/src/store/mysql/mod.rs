@@ -6,9 +6,9 @@
 //! several entity types takes several INSERTs, which are sent as one compound statement
 //! (`append_all`).
 //!
-//! `error` classifies failures by a short list of error numbers. Anything else, including a lost
-//! connection or a timeout, is an unknown outcome. This module never retries such an append. That
-//! is up to the caller.
+//! `store::error` classifies failures by a short list of error numbers. Anything else, including a
+//! lost connection or a timeout, is an unknown outcome. This module never retries such an append.
+//! That is up to the caller.
 //!
 //! The database may be shared with other applications. quokka's own tables start with `quokka_`,
 //! and each event table has the name of its entity type.

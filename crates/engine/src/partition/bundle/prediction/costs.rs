@@ -1,5 +1,7 @@
 //! What the transactions of each command have cost recently. One command gets only a share of a
 //! group, so that a backlog of large or slow transactions does not delay all others.
+//!
+//! Running large transactions alone instead would lose the batching on a hot entity.
 
 use crate::partition::bundle::request::RootCommand;
 use parking_lot::Mutex;

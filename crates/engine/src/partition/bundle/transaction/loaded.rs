@@ -1,5 +1,8 @@
 //! The entities of a run of transactions. After each round, it adds those that the round has used,
 //! and finds out which of them differ from what the round got.
+//!
+//! After a cached state has turned out to be stale, the next groups validate theirs before they
+//! accept results.
 
 use crate::partition::bundle::address::{Address, Expect};
 use crate::partition::bundle::indices::EntityIndex;

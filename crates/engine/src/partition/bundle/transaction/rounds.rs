@@ -4,6 +4,9 @@
 //! and assumes that unknown unique values are free. Both are then read together. A result is
 //! accepted if its guesses were right, and if it saw nothing of a result that is not accepted. The
 //! other transactions run again in the next round. The order of acceptance is the serial order.
+//!
+//! A transaction that is slow, has killed its process or keeps missing entities runs alone, and
+//! waits for each entity.
 
 use super::loaded::{Loaded, Wrong};
 use crate::partition::batch::run::task;

@@ -4,6 +4,9 @@
 //! version on. It must find exactly that version. It waits for an earlier writer of the next one,
 //! and its gap lock makes a later writer wait until the commit. At READ COMMITTED there are no gap
 //! locks, so the transaction checks its isolation level first.
+//!
+//! Where such a lock is not certain, or would affect other statements, a placeholder row takes the
+//! key of the next version instead (`guards`).
 
 use crate::store::mysql::statement::{self, Statement};
 use quokka_core::{EntityId, EntityType, Unchanged};

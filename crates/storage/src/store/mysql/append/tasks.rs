@@ -1,5 +1,7 @@
 //! The statements that write `quokka_tasks` in the transaction of an append. They access rows by
 //! primary key and in key order, so appends block each other only if they touch the same task.
+//!
+//! An append without tasks remains one `INSERT`.
 
 use crate::store::mysql::statement::Statement;
 use crate::store::tasks::NOW;

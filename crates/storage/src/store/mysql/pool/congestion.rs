@@ -3,6 +3,8 @@
 //!
 //! The signal is the latency of validations, compared with the lowest one seen. They write nothing
 //! and read recently used pages, so neither a slow disk nor a long distance inflates that ratio.
+//!
+//! While CPU time is short, the small reads of a table wait for each other, as do its appends.
 
 use super::Pool;
 use parking_lot::Mutex;

@@ -6,6 +6,16 @@
 //!
 //! The auxiliary tables are in the first database shard. A write that spans several database shards
 //! (a bundle, or a command that changes a unique value) is one transaction with two-phase commit.
+//!
+//! The unique keys work as on one server, because a partition and all its entities are in one
+//! database shard. The differences are:
+//! - Each database shard has a copy of the `fence`.
+//! - A two-phase commit becomes visible on one server before the other, so reads that decide about
+//!   bundles wait for locks.
+//! - Every write is a transaction (`append::cross_shard` says why).
+//! - A transaction that fails halfway stays open until its connection closes. A frozen process can
+//!   therefore hold locks until Vitess ends the transaction.
+//! - Errors say less about the outcome (`store::vitess_error`).
 
 mod fence;
 mod open;
