@@ -128,9 +128,9 @@ pub fn log_rollbacks() -> Counter {
     counter!(LOG_ROLLBACKS)
 }
 
-/// The counter of panics of a background job. Prometheus reserves the label `job`.
-pub(crate) fn job_panics(job: &'static str) -> Counter {
-    counter!(JOB_PANICS_TOTAL, "component" => job)
+/// The counter of panics of a background component.
+pub(crate) fn component_panics(component: &'static str) -> Counter {
+    counter!(JOB_PANICS_TOTAL, "component" => component)
 }
 
 pub(crate) fn invariant_violations(invariant: &'static str) -> Counter {

@@ -126,7 +126,9 @@ impl Component {
 
 /// Registers the panic counter of every component at 0.
 pub fn register_metrics() {
-    Component::ALL.iter().for_each(|component| metrics::job_panics(component.name()).increment(0));
+    Component::ALL
+        .iter()
+        .for_each(|component| metrics::component_panics(component.name()).increment(0));
 }
 
 /// A component that has panicked, and has not recovered yet.
@@ -189,7 +191,7 @@ impl Supervisor {
             message,
             "a background job panicked; restarting it"
         );
-        metrics::job_panics(self.component.name()).increment(1);
+        metrics::component_panics(self.component.name()).increment(1);
         let failure = Arc::new(Failure { component: self.component, panics });
         {
             let mut failures = FAILURES.lock();

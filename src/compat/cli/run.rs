@@ -17,29 +17,29 @@ convert! {
     Database => tools::database::Database { config, storage }
     Trust => tools::client::Trust { token, ca }
     NewArgs => commands::new::NewArgs { name, template }
-    DevArgs => commands::dev::DevArgs {
+    DevArgs => commands::develop::dev::DevArgs {
         listen, fresh, timeout; project: |args| args.folders.clone().into()
     }
-    TestArgs => commands::test::TestArgs {
+    TestArgs => commands::develop::test::TestArgs {
         filters, watch, junit, timeout, seed, program; project: |args| args.folders.clone().into()
     }
-    TypesArgs => commands::types::TypesArgs { check; project: |args| args.folders.clone().into() }
-    ClientArgs => commands::client::ClientArgs { language, to, types }
-    ReplayArgs => commands::replay::ReplayArgs {
+    TypesArgs => commands::develop::types::TypesArgs { check; project: |args| args.folders.clone().into() }
+    ClientArgs => commands::develop::client::ClientArgs { language, to, types }
+    ReplayArgs => commands::develop::replay::ReplayArgs {
         types, storage, last, show; project: |args| args.folders.clone().into()
     }
-    ExportArgs => commands::export::ExportArgs { what, to, database }
-    ImportArgs => commands::import::ImportArgs { file, database }
+    ExportArgs => commands::data::export::ExportArgs { what, to, database }
+    ImportArgs => commands::data::import::ImportArgs { file, database }
     BenchArgs => commands::bench::BenchArgs {
         url, trust, entities, connections, duration, entity_type, command, request, bulk, bundle,
         view, json
     }
-    SendArgs => commands::send::SendArgs {
+    SendArgs => commands::data::send::SendArgs {
         file, command, id_from, command_id_from, batch, skip, encoding, deadline, url, trust
     }
 }
 
-impl From<Language> for commands::client::Language {
+impl From<Language> for commands::develop::client::Language {
     fn from(language: Language) -> Self {
         match language {
             Language::Typescript => Self::Typescript,
@@ -52,23 +52,23 @@ impl From<Language> for commands::client::Language {
 
 /// Declares a function for each subcommand that could be called.
 macro_rules! subcommands {
-    ($($name:ident($arguments:ty) -> $result:ty;)+) => {
+    ($($name:ident($arguments:ty) -> $result:ty = $run:path;)+) => {
         $(pub async fn $name(args: &$arguments) -> anyhow::Result<$result> {
-            commands::$name::run(&args.clone().into()).await
+            $run(&args.clone().into()).await
         })+
     };
 }
 
 subcommands! {
-    new(NewArgs) -> ();
-    dev(DevArgs) -> ();
-    test(TestArgs) -> ExitCode;
-    types(TypesArgs) -> ();
-    client(ClientArgs) -> ();
-    replay(ReplayArgs) -> ();
-    send(SendArgs) -> ();
-    export(ExportArgs) -> ();
-    import(ImportArgs) -> ();
+    new(NewArgs) -> () = commands::new::run;
+    dev(DevArgs) -> () = commands::develop::dev::run;
+    test(TestArgs) -> ExitCode = commands::develop::test::run;
+    types(TypesArgs) -> () = commands::develop::types::run;
+    client(ClientArgs) -> () = commands::develop::client::run;
+    replay(ReplayArgs) -> () = commands::develop::replay::run;
+    send(SendArgs) -> () = commands::data::send::run;
+    export(ExportArgs) -> () = commands::data::export::run;
+    import(ImportArgs) -> () = commands::data::import::run;
 }
 
 impl Settings {

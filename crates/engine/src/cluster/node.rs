@@ -122,13 +122,13 @@ impl Cluster {
             .is_none_or(|owner| owner.id == self.0.membership.own.id)
     }
 
-    /// The shard whose owner runs the job with this name, such as a view or a delivery. This
-    /// spreads such jobs over the nodes like entities.
+    /// The shard whose owner runs the work with this name, such as a view or a delivery. This
+    /// spreads such work over the nodes like entities.
     pub fn shard_of_job(&self, name: &str) -> ShardId {
         self.router().partitions().log().shards().shard_of(&EntityId::trusted(name))
     }
 
-    /// Returns whether this node runs the job with this name. Two nodes may briefly both do so.
+    /// Returns whether this node runs the work with this name. Two nodes may briefly both do so.
     pub fn owns(&self, name: &str) -> bool {
         self.handles(self.shard_of_job(name))
     }

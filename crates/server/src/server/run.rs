@@ -276,7 +276,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     };
     let serving = Arc::new(Serving::new(parts, pointer, digest));
     // These stop before the accepted commands are drained.
-    let mut jobs = vec![
+    let mut components = vec![
         Component::Upkeep.spawn(tasks.clone(), Tasks::keep_gauges),
         Component::Upkeep
             .spawn(serving.clone(), |it| async move { it.check_tasks_at_startup().await }),
@@ -293,7 +293,8 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     let policy = Arc::new(ArchivePolicy { cluster: cluster.clone(), views: views.clone() });
     let archiver = archiver(&config, &archive, &store, policy, &deliveries);
     let state = (archiver.clone(), background.clone());
-    jobs.push(Component::Archive.spawn(state, |(it, stop)| async move { it.follow(stop).await }));
+    components
+        .push(Component::Archive.spawn(state, |(it, stop)| async move { it.follow(stop).await }));
     let eraser = Arc::new(Eraser {
         store: store.clone(),
         partitions: partitions.clone(),
@@ -363,7 +364,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     let grace_left = config.shutdown.grace.saturating_sub(since.elapsed());
     tasks.finish_calls(grace_left / 2).await;
     background.cancel();
-    drop(jobs);
+    drop(components);
     finish(&cluster, &partitions, &views, since, config.shutdown.grace).await;
     tracing::info!("stopped");
     refused.map_or(Ok(()), |error| Err(ServeError::Cluster(error)))

@@ -22,24 +22,24 @@ tokio::task_local! {
     static PIN: ServerPin;
 }
 
-/// The start of a job that reads from the database and later writes what it derived from that.
+/// The start of work that reads from the database and later writes what it derived from that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServerPin(Instant);
 
 impl ServerPin {
-    /// Starts a job. Call this before its first read.
+    /// Starts such work. Call this before its first read.
     pub fn now() -> ServerPin {
         ServerPin(Instant::now())
     }
 
-    /// The pin of the running job. Spawned tasks do not inherit it, so pass it to them.
+    /// The pin of the running work. Spawned tasks do not inherit it, so pass it to them.
     pub fn current() -> ServerPin {
         PIN.try_with(|pin| *pin).unwrap_or_else(|_| ServerPin::now())
     }
 
-    /// Runs `job` so that its writes fail if the database server has changed since this pin.
-    pub fn scope<F: Future>(self, job: F) -> impl Future<Output = F::Output> {
-        PIN.scope(self, job)
+    /// Runs `work` so that its writes fail if the database server has changed since this pin.
+    pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        PIN.scope(self, work)
     }
 
     /// If the server has changed since this pin, runs `redo` to restore what may have been lost,

@@ -27,7 +27,7 @@ pub(super) struct Server {
 
 /// A number that identifies one run of one server. Above its lowest 24 bits, `UUID_SHORT()` holds
 /// the time at which the server started. Its counter carries into them once in 16 million calls,
-/// which looks like a restart and only makes background jobs reload their state.
+/// which looks like a restart and only makes background work reload its state.
 pub(super) const INCARNATION: &str = "((UUID_SHORT() >> 24) \
     ^ (CRC32(CONCAT_WS(' ', @@server_id, @@port, @@hostname)) << 31))";
 /// An expression that changes whenever commits may have been lost. It identifies the server, which

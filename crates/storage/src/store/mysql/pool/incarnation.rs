@@ -125,7 +125,7 @@ impl Pool {
     fn adopt(&self, id: u64) {
         let mut state = self.0.tracker.0.lock();
         if state.id.replace(id).is_some_and(|known| known != id) {
-            // First, so that no job which starts from now on reads from the former server.
+            // First, so that no work which starts from now on reads from the former server.
             self.drop_idle();
             (state.since, state.changes) = (ServerPin::now(), state.changes + 1);
             tracing::warn!(shard = self.shard().map(ToString::to_string), "{CHANGED}");
