@@ -31,7 +31,8 @@ fn only_the_handler_process_parses_user_code() {
     let manifests = manifests.into_iter().filter(|path| !path.starts_with("crates/handler"));
     let others: Vec<PathBuf> = sources(&[]).into_iter().filter(|path| !is_in_child(path)).collect();
     for path in others.iter().cloned().chain(manifests) {
-        let text = code(&path);
+        // This crate has only vectors with typed indices.
+        let text = code(&path).replace("oxc_index", "");
         for parser in PARSERS.iter().filter(|parser| text.contains(**parser)) {
             problems.push(format!("{}: only a handler process may use {parser}", path.display()));
         }

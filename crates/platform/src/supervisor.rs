@@ -1,9 +1,10 @@
 //! The supervisor of background components. Every task that runs for as long as its node or its
 //! ownership lasts is a [`Component`].
 //!
-//! A component handles its own errors. If it panics, the supervisor logs and counts that, and starts the
-//! component again after a pause, so a component must be able to start over from stored state. Until it has run
-//! for a while without a panic, it is listed by [`failing`], which the readiness check reports.
+//! A component handles its own errors. If it panics, the supervisor logs and counts that, and
+//! starts the component again after a pause, so a component must be able to start over from stored
+//! state. Until it has run for a while without a panic, it is listed by [`failing`], which the
+//! readiness check reports.
 //!
 //! A component that only one node should run, such as a view or a delivery, checks `Cluster::owns`.
 //! The task of a live query is not a component, because it ends with its subscribers. Nor are the
@@ -95,8 +96,8 @@ components! {
 }
 
 impl Component {
-    /// Whether the node cannot handle commands properly without it. Other components never make a node
-    /// unready: a panic that depends on stored data would take every node out of service.
+    /// Whether the node cannot handle commands properly without it. Other components never make a
+    /// node unready: a panic that depends on stored data would take every node out of service.
     fn is_essential(self) -> bool {
         matches!(
             self,
@@ -113,8 +114,8 @@ impl Component {
         while supervisor.attempt(start()).await.is_err() {}
     }
 
-    /// Like [`Component::run`], in a task that ends when the handle is dropped. Each attempt gets a clone
-    /// of `state`.
+    /// Like [`Component::run`], in a task that ends when the handle is dropped. Each attempt gets a
+    /// clone of `state`.
     pub fn spawn<S, F>(self, state: S, start: fn(S) -> F) -> AbortOnDropHandle<()>
     where
         S: Clone + Send + 'static,
@@ -161,7 +162,8 @@ pub fn failing() -> Vec<Failure> {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Panicked;
 
-/// Supervises one component. [`Component::run`] is simpler, but its attempts cannot borrow mutable state.
+/// Supervises one component. [`Component::run`] is simpler, but its attempts cannot borrow mutable
+/// state.
 pub struct Supervisor {
     component: Component,
     backoff: Backoff,
@@ -179,7 +181,8 @@ impl Supervisor {
         &'component mut self,
         component: impl Future<Output = ()> + Send + 'component,
     ) -> BoxFuture<'component, Result<(), Panicked>> {
-        // Boxed, so that the supervision is compiled once, and holds no copy of the component's state.
+        // Boxed, so that the supervision is compiled once, and holds no copy of the component's
+        // state.
         Box::pin(self.supervise(Box::pin(component)))
     }
 
@@ -187,7 +190,7 @@ impl Supervisor {
         let Err(message) = self.catch(component).await else { return Ok(()) };
         let panics = self.failure.as_ref().map_or(1, |failure| failure.panics.saturating_add(1));
         tracing::error!(
-            component = self.component.name(),
+            job = self.component.name(),
             message,
             "a background job panicked; restarting it"
         );
@@ -215,10 +218,7 @@ impl Supervisor {
             if let Ok(ended) = timeout(RECOVERED_AFTER, &mut caught).await {
                 return ended;
             }
-            tracing::info!(
-                component = self.component.name(),
-                "a background component has recovered"
-            );
+            tracing::info!(job = self.component.name(), "a background job has recovered");
             *self = Supervisor::new(self.component);
         }
         caught.await
@@ -238,7 +238,8 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
     use tokio::time::sleep;
 
-    /// Starts a component whose first attempts panic. Tests share the failures, so each has its own component.
+    /// Starts a component whose first attempts panic. Tests share the failures, so each has its own
+    /// component.
     fn start(component: Component, panics: u32) -> (AbortOnDropHandle<()>, Arc<AtomicU32>) {
         let attempts = Arc::new(AtomicU32::new(0));
         let task = component.spawn((attempts.clone(), panics), |(attempts, panics)| async move {

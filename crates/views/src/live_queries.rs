@@ -3,13 +3,11 @@
 //! One task for each view waits until the view has applied new events, and then fetches the changed
 //! rows from the updater's [journal](super::rows::journal). Without them, it notifies every query.
 
-pub(crate) mod changed_rows;
-
+use super::query::changed_rows::{ChangedRows, Dependencies};
 use super::rows::journal::{Changes, ChangesRequest, Row};
 use super::sink::query::{Field, Test};
 use super::updating::updater::{known_heads, types_of};
 use super::views::{LiveView, Views};
-use changed_rows::{ChangedRows, Dependencies};
 use quokka_core::EntityType;
 use quokka_platform::supervisor::Component;
 use quokka_platform::task;

@@ -13,7 +13,7 @@ use super::sink::database::Database;
 use super::sink::{Sink, SinkError, SinkFactory};
 use super::turns::Turns;
 use super::update_task::UpdateTask;
-use crate::live_queries::changed_rows::Watcher;
+use crate::query::changed_rows::Watcher;
 use crate::query::warnings_of_view::{Flaws, Subject};
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};

@@ -1,10 +1,10 @@
 //! The rules of an entity type: its schema version and its unique constraints.
 //!
 //! Modules declare them (`reshape`, `unique`), and the database records which are active on all
-//! nodes ([`quokka_storage::store::code::rules`]). [`RuleActivator`] activates new code: it compares it
-//! with the `active` code, tests it on stored documents (`dry_run`), builds its `unique_index`, and
-//! performs the `switch`. Other nodes then load that code from the database. A `release` does the
-//! same for the code of all types at once. [`Migrator`] migrates the documents.
+//! nodes ([`quokka_storage::store::code::rules`]). [`RuleActivator`] activates new code: it
+//! compares it with the `active` code, tests it on stored documents (`dry_run`), builds its
+//! `unique_index`, and performs the `switch`. Other nodes then load that code from the database. A
+//! `release` does the same for the code of all types at once. [`Migrator`] migrates the documents.
 //!
 //! A writer with older code fails its next append after the switch, reads the new rules, and waits
 //! for code that enforces them. An append that changes unique values is then a database

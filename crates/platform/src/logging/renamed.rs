@@ -3,13 +3,25 @@
 /// The former path of each module, and its current one.
 pub(super) const RENAMED: &[(&str, &str)] = &[
     ("quokka_engine::feed::tail", "quokka_storage::log::tail"),
+    (
+        "quokka_engine::partition::bundle::commit",
+        "quokka_engine::partition::bundle::attempt::commit",
+    ),
+    (
+        "quokka_engine::partition::bundle::lookup",
+        "quokka_engine::partition::bundle::attempt::lookup",
+    ),
+    ("quokka_engine::partition::commit", "quokka_engine::partition::batch::commit"),
     ("quokka_engine::partition::group_commit", "quokka_engine::partition::batch::commit"),
+    ("quokka_engine::partition::run", "quokka_engine::partition::batch::run"),
+    ("quokka_engine::partition::worker", "quokka_engine::partition::batch::worker"),
     ("quokka_engine::rules::index", "quokka_engine::rules::unique_index"),
     ("quokka_engine::rules::keeper", "quokka_engine::rules::activator"),
     ("quokka_engine::rules::reshaper", "quokka_engine::rules::migrator"),
     ("quokka_engine::tasks::lane", "quokka_engine::tasks::poller"),
     ("quokka_engine::tasks::measure", "quokka_engine::tasks::gauges"),
     ("quokka_handler::js::pool", "quokka_handler::js::process::pool"),
+    ("quokka_platform::jobs", "quokka_platform::supervisor"),
     ("quokka_server::http", "quokka_server_http"),
     ("quokka_server::http::browser", "quokka_server_http::policy::cross_origin"),
     ("quokka_server::http::bulk", "quokka_server_http::endpoints::bulk"),
@@ -25,6 +37,10 @@ pub(super) const RENAMED: &[(&str, &str)] = &[
     ("quokka_storage::log::replica::admitted", "quokka_storage::log::replica::cooldown"),
     ("quokka_storage::log::went_back", "quokka_storage::log::rollback"),
     ("quokka_storage::log::whole", "quokka_storage::log::durable"),
+    (
+        "quokka_storage::store::mysql::append_all",
+        "quokka_storage::store::mysql::append::append_all",
+    ),
     ("quokka_views::build", "quokka_views::generations::build"),
     ("quokka_views::erase", "quokka_views::updating::erase"),
     ("quokka_views::module", "quokka_views::code::module"),

@@ -1,8 +1,8 @@
 //! Keeps background work from slowing down the commands of clients.
 //!
 //! Clients are busy during a period if this node was appending their commands at some time in it.
-//! Work pauses after each step during which they were, so rare commands slow it down rarely. Timers,
-//! jobs and migrations are not clients: background work does not yield to itself.
+//! Work pauses after each step during which they were, so rare commands slow it down rarely.
+//! Timers, jobs and migrations are not clients: background work does not yield to itself.
 
 use parking_lot::Mutex;
 use std::time::Duration;
@@ -28,8 +28,8 @@ pub enum Background {
 }
 
 impl Background {
-    /// The pause after a step of this duration. It is shortest for the work that a deploy waits for,
-    /// and longest for that which any caller can start.
+    /// The pause after a step of this duration. It is shortest for the work that a deploy waits
+    /// for, and longest for that which any caller can start.
     pub fn pause_after(self, step: Duration) -> Duration {
         match self {
             Background::Migration | Background::UniqueBuild | Background::ViewBuild => step / 2,

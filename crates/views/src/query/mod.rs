@@ -3,6 +3,7 @@
 //! The queries that a sink runs, and the choice of their index, are in [`crate::sink::query`].
 
 mod branches;
+pub(crate) mod changed_rows;
 pub mod fields;
 pub mod index_or_scan;
 pub mod period;

@@ -8,7 +8,8 @@ use quokka_core::{Json, Outcome};
 use quokka_storage::log::Log;
 use quokka_storage::store::StoreError;
 
-/// Assigns unique values to these bundles in order. Returns their claims, and the rejected commands.
+/// Assigns unique values to these bundles in order. Returns their claims, and the rejected
+/// commands.
 pub(crate) async fn claim(
     log: &Log,
     plan: &Plan,
