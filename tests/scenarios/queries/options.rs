@@ -30,9 +30,12 @@ fn options(rng: &mut StdRng, has_copy: bool) -> (Value, Value) {
     let search = [json!(["title"]), json!({"title": 3, "kind": 1})].choose(rng).cloned();
     let plain = json!({"search": search, "loose": rng.random_bool(0.3)});
     let mut query = plain.clone();
-    query["columns"] =
-        json!({"n": "integer", "kind": "string", "title": "string", "tags[]": "string"});
+    query["columns"] = json!({"n": "integer", "kind": "string", "title": "string"});
     query["indexes"] = json!(some_of(rng, &indexes, 0.4));
+    // Only an indexed array may be a column.
+    if query["indexes"].to_string().contains("tags[]") {
+        query["columns"]["tags[]"] = "string".into();
+    }
     query["totals"] = json!(some_of(rng, &totals, 0.4));
     query["copy"] = json!(has_copy);
     (query, plain)
@@ -129,7 +132,8 @@ async fn check(db: &TestDb, seed: u64) {
         }
         node.ok(&format!("{name}/i07/delete"), Value::Null).await;
         let feed = node.get(&format!("feed?types={name}&since=now")).await.json();
-        waits.push(format!("entities/{name}?wait=60s&min={}", feed["next"].as_str().unwrap()));
+        waits
+            .push(format!("entities/{name}?wait=60s&min={}", feed["next_batch"].as_str().unwrap()));
     }
     let (mut count, mut found) = (if padding > 100_000 { 10 } else { 60 }, 0);
     // The first query fills a whole page, whatever the seed.
