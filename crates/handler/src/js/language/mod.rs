@@ -17,7 +17,6 @@ mod locale;
 mod memory;
 pub(super) mod module;
 pub(super) mod prelude;
-mod read_only;
 pub(super) mod runtime;
 mod scratch;
 mod script;

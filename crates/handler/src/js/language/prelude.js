@@ -2,10 +2,10 @@
 // commands share, disables code generation from strings, and makes time and randomness per-command.
 //
 // Handlers can catch errors from this file and store them. Do not change their text or position.
-(function (random, log, isDev, requestOf, scratch, extendsDate, isLibraryLoading, readOnlyFactory) {
+(function (random, log, isDev, requestOf, scratch, extendsDate, isLibraryLoading) {
   "use strict";
   const { apply, construct, defineProperty, deleteProperty, getOwnPropertyDescriptor, getPrototypeOf, ownKeys } = Reflect;
-  const { freeze, preventExtensions } = Object;
+  const { freeze } = Object;
 
   // Remove what could observe other threads, the garbage collector or the job queue.
   for (const name of [
@@ -280,16 +280,7 @@
     },
   };
   [schedule, call, cancel].forEach(harden);
-
-  // Creates a context from the values of these fields.
-  const newContext = readOnlyFactory(
-    [
-      "entityId", "version", "commandId", "now", "caller",
-      "random", "schedule", "call", "cancel", "replaceState", "delete",
-    ],
-    // Not enumerable, so that a handler that stores its context keeps storing the same fields.
-    ["task", "each"],
-  );
+  const notFired = { value: null };
 
   // Runs one command. `Prelude::invoke` in prelude.rs documents the result.
   const invoke = (handle, command, state, request, entityId, version, commandId, commandTime, caller, task, isTransaction) => {
@@ -300,7 +291,16 @@
     let isRunning = true;
     let isDeleted = false;
     let cancelsAll = false;
-    const own = {
+    const context = {
+      entityId,
+      version,
+      commandId,
+      now: commandTime,
+      caller: freezeDocument(caller),
+      random,
+      schedule,
+      call,
+      cancel,
       replaceState(value) {
         if (!isRunning) {
           throw new TypeError("replaceState: the command is over");
@@ -321,9 +321,9 @@
         isDeleted = true;
       },
     };
-    const context = newContext(entityId, version, commandId, commandTime, freezeDocument(caller),
-      random, schedule, call, cancel, own.replaceState, own.delete, task && freeze(task), each);
-    finishContext(context, isTransaction);
+    // Not enumerable, so that a handler that stores its context keeps storing the same fields.
+    addHidden(context, task);
+    freeze(isTransaction ? withTransaction(context) : context);
     try {
       const response = apply(handle, command, [state, request, context]);
       isRunning = false;
@@ -408,9 +408,9 @@
     return isExtended ? ownKeys(prototype) : ["constructor", "toString", "bind"];
   }
 
-  // Its fields are already read-only, so this freezes the context.
-  function finishContext(context, isTransaction) {
-    preventExtensions(isTransaction ? withTransaction(context) : context);
+  function addHidden(context, task) {
+    defineProperty(context, "task", task ? { value: freeze(task) } : notFired);
+    defineProperty(context, "each", eachProperty);
   }
 
   // JSON would omit or empty such a condition, and the job would cover more documents.
@@ -433,10 +433,10 @@
     changeTask("each", name, options);
   };
   harden(each);
+  const eachProperty = { value: each };
 
-  // JSON has `null` for these values, which would get a meaning that the handler did not intend.
-  // The invalid times of date libraries are like an invalid `Date`. Those of Temporal are always
-  // valid, and throw in `valueOf`.
+  // JSON has `null` for these values, which would get a meaning that the handler did not intend. The
+  // invalid times of date libraries are like an invalid `Date`. Temporal's are valid, but `valueOf` throws.
   const isInvalidTime = (value) => {
     try {
       return typeof value?.toJSON === "function" && Number.isNaN(value.valueOf());

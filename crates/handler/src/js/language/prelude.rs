@@ -2,10 +2,9 @@
 //! and defines the functions that call handlers.
 
 use super::host::Host;
+use super::locale;
 use super::scratch::Scratch;
 use super::sources::mentions;
-use super::{locale, read_only};
-use rquickjs::function::Rest;
 use rquickjs::{Array, Atom, Ctx, Error, Exception, Function, Object, Persistent};
 use std::rc::Rc;
 
@@ -83,7 +82,7 @@ impl<'js> Prelude<'js> {
             request,
             scratch.0.clone(),
             extends_date,
-            Rest(vec![is_loading, Function::new(ctx.clone(), read_only::factory)?]),
+            is_loading,
         ))?;
         let plain = ctx.globals().get::<_, Object<'js>>("Object")?.get("prototype")?;
         Ok(Prelude {
