@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// A build that has not written for this long is taken over. If it was only slow, its owner fails
 /// and tries again.
-const ABANDONED_AFTER: Duration = Duration::from_secs(2);
+const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 /// How long after its last write a build is still reported.
 const REPORTED_FOR: Duration = Duration::from_secs(30);
 

@@ -37,13 +37,17 @@ impl Archiver {
         self.archive.folder.as_ref().ok_or_else(|| Stopped::Folder("archive.url is not set".into()))
     }
 
+    pub(super) fn is_listed(&self, partition: &Partition, name: &str) -> bool {
+        self.archive.known().entries(partition).iter().any(|entry| entry.name == name)
+    }
+
     /// Deletes a file that the catalog, as it was just read, does not list.
     pub(super) async fn delete_file(
         &self,
         partition: &Partition,
         name: &str,
     ) -> Result<(), Stopped> {
-        let is_listed = self.archive.known().entries(partition).iter().any(|it| it.name == name);
+        let is_listed = self.is_listed(partition, name);
         let checked = Invariant::DeletionStage.check(!is_listed, || format!("{name} is listed"));
         checked.map_err(StoreError::from)?;
         Ok(self.directory()?.remove(name).await?)

@@ -96,7 +96,8 @@ impl Archiver {
         }
         throttle.pause().await;
         let pruned = self.prune(&[whole]).await;
-        for part in parts {
+        // A failover may have undone the replacement.
+        for part in parts.iter().filter(|part| !self.is_listed(partition, &part.name)) {
             self.archive.forget(part);
             if let Err(error) = self.delete_file(partition, &part.name).await {
                 tracing::warn!(%error, "cannot delete an archive file that was merged");

@@ -5,11 +5,11 @@
 mod branches;
 pub(crate) mod changed_rows;
 pub mod fields;
-pub mod index_or_scan;
 pub mod period;
 pub mod predicate;
 mod route;
 pub mod scan;
+pub mod select;
 pub(crate) mod slots;
 mod states;
 pub mod warning;

@@ -4,7 +4,7 @@
 //! Each row records which of its values do not fit, in an indexed column. The warnings come from
 //! that index.
 
-use super::index_or_scan::Select;
+use super::select::Select;
 use super::warning::{Cause, Warning};
 use crate::collection::columns;
 use crate::collection::documents::{ELEMENTS, UNFIT};

@@ -73,6 +73,10 @@ impl Prepared {
             let read_start = context.shared.log.read_start();
             Run::new(Snapshot { read_start, catalog: catalog.clone(), handlers: handlers.clone() })
         });
+        if ahead.is_hidden_from(&run.snapshot) {
+            (self.run, self.must_rerun) = (None, true);
+            return;
+        }
         let known = |command: &Command| {
             let id = &command.entity_id;
             run.after(id)

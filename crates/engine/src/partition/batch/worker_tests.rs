@@ -1,9 +1,9 @@
 //! What a worker does while its batch commits.
 
 use crate::partition::simulation::{Counter, account, command, node_with, run_to_string};
-use crate::partition::{Partitions, Pending, WhenFull};
+use crate::partition::{Command, Partitions, Pending, WhenFull};
 use async_trait::async_trait;
-use quokka_core::Work;
+use quokka_core::{Precondition, Work};
 use quokka_handler::native::{Context, Entity, Rejection};
 use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, RandomKey};
 use quokka_storage::store::EventStore;
@@ -53,6 +53,21 @@ async fn commands_run_ahead_once_enough_have_arrived() {
         pending.answer().await.unwrap();
     }
     assert_eq!(runs.load(Ordering::Relaxed), 12);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollback_safe_a_command_never_runs_ahead_on_a_state_before_the_commit_in_flight() {
+    let (node, _) = node();
+    submit(&node, 1, 0).await.answer().await.unwrap();
+    let in_flight = submit(&node, 2, 0).await;
+    sleep(COMMIT / 8).await;
+    let published = node.log().published();
+    assert!(published.begin_anew(published.beginning(), || ()));
+    let precondition = Some(Precondition::Version(2));
+    let next = Command { precondition, ..command("a", "3", "count null") };
+    let next = node.submit(&account(), next, WhenFull::Refuse).await.unwrap();
+    assert_eq!(in_flight.answer().await.unwrap().0.version, 2);
+    assert_eq!(next.answer().await.unwrap().0.version, 3);
 }
 
 /// Handlers whose second chunk panics.

@@ -5,8 +5,8 @@
 //! outside the bundle, or the database has lost the others (see `id`).
 
 use super::address::{Address, Expect};
+use super::commit_knowledge::CommitKnowledge;
 use super::id;
-use super::knowledge::CommitKnowledge;
 use super::references::{BUNDLE_BYTES_MAX, Filler};
 use crate::failures::Failures;
 use crate::partition::cause::Overload;

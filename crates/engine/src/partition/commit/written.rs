@@ -51,6 +51,12 @@ impl Written {
         self.by_partition.get(partition).is_some_and(|changes| changes.contains_key(id))
     }
 
+    /// Whether a rollback was noticed between the append's run and this one. That run would then
+    /// get none of the states, and read earlier ones from the database.
+    pub(crate) fn is_hidden_from<H>(&self, snapshot: &Snapshot<H>) -> bool {
+        !self.by_partition.is_empty() && self.beginning != snapshot.read_start.beginning
+    }
+
     /// The entity, if the append writes it and a run with this snapshot can build on it.
     pub(crate) fn state<H>(
         &self,

@@ -17,7 +17,7 @@ use quokka_platform::metrics::count_live_query_run;
 use quokka_views::collection::documents::type_of;
 use quokka_views::definition::value::Value;
 use quokka_views::offload::offload;
-use quokka_views::query::index_or_scan::Select;
+use quokka_views::query::select::Select;
 use quokka_views::sink::SinkError;
 use quokka_views::sink::query::{Field, Test};
 use quokka_views::{LiveView, Reads};

@@ -8,9 +8,9 @@ use quokka_views::collection::documents;
 use quokka_views::definition::Definition;
 use quokka_views::definition::value::Kind;
 use quokka_views::query::fields::{Fields, SCORE};
-use quokka_views::query::index_or_scan::Selection;
 use quokka_views::query::period::Period;
 use quokka_views::query::predicate::{EXCLUDED_MAX, Predicate};
+use quokka_views::query::select::Selection;
 use quokka_views::sink::query::{
     self, Aggregate, Field, GroupField, GroupOrdering, GroupQuery, Ordering,
 };

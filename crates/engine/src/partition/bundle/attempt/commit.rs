@@ -1,7 +1,7 @@
 //! Commits a group of bundles: appends its events in one transaction and responds to the callers.
 
 use super::group::{AttemptResult, Group};
-use super::outcome::GroupRun;
+use super::group_run::GroupRun;
 use crate::partition::bundle::indices::{BundleIndex, FIRST};
 use crate::partition::bundle::request::Recorded;
 use crate::partition::command::{BundleError, CommandError};

@@ -9,7 +9,7 @@
 //! the turns are held, for at most [`HELD_RUN_MAX`], so that bundles for a hot entity do not
 //! starve.
 
-use super::outcome::{GroupRun, LeftOut, Validation};
+use super::group_run::{GroupRun, LeftOut, Validation};
 use super::run::BundleRun;
 use crate::partition::bundle::address::{Address, Expect};
 use crate::partition::bundle::context::BundleContext;

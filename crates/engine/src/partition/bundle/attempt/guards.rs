@@ -5,7 +5,7 @@
 //! read once, and is then cached with its time.
 
 use super::group::{Group, STATES_BYTES_MAX};
-use super::outcome::GroupRun;
+use super::group_run::GroupRun;
 use crate::partition::bundle::address::{Address, Expect};
 use crate::partition::bundle::indices::EntityIndex;
 use quokka_storage::store::StoreError;

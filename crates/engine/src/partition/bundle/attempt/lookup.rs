@@ -4,7 +4,7 @@
 //! Otherwise the unique keys detect them during the append, which costs new bundles nothing.
 
 use super::group::Group;
-use super::outcome::LeftOut;
+use super::group_run::LeftOut;
 use crate::partition::bundle::id;
 use crate::partition::bundle::indices::{BundleIndex, CommandIndex};
 use crate::partition::bundle::plan::Part;
@@ -135,7 +135,7 @@ impl Group {
             let of = &self.bundles[*bundle];
             let Bundled { entity_type, command, .. } = &of.commands[*index];
             // A server-generated id can only have been recorded by this bundle.
-            let may_be_there = of.commit.may_have_committed() || !command.is_fresh_id;
+            let may_be_there = of.commit.must_look_up() || !command.is_fresh_id;
             if !reads && wanted(*bundle) && !of.has_responded() && may_be_there {
                 lookups.entry((index / commands_max, entity_type)).or_default().push(number);
             }

@@ -6,7 +6,7 @@
 //! have seen that change, so it is left out and the others run again. A lone bundle runs in its own
 //! order and stops at its first rejection or failure.
 
-use super::outcome::{GroupRun, LeftOut, Unrecorded, Write};
+use super::group_run::{GroupRun, LeftOut, Unrecorded, Write};
 use super::unique;
 use crate::partition::batch::run::{task, weight};
 use crate::partition::bundle::indices::{BundleIndex, CommandIndex, EntityIndex};

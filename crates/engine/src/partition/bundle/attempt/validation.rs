@@ -5,7 +5,7 @@
 //! rejected bundle read and the group did not write must be unchanged before and after the commit.
 
 use super::group::Group;
-use super::outcome::{GroupRun, LeftOut, Unrecorded, Validation};
+use super::group_run::{GroupRun, LeftOut, Unrecorded, Validation};
 use crate::partition::bundle::indices::{BundleIndex, EntityIndex};
 use crate::partition::bundle::request::Recorded;
 use crate::partition::command::{BundleError, Refusal};

@@ -2,7 +2,7 @@
 //! plans their entities, and ends those that can never commit.
 
 use crate::partition::bundle::attempt::group::Group;
-use crate::partition::bundle::attempt::outcome::{GroupRun, Write};
+use crate::partition::bundle::attempt::group_run::{GroupRun, Write};
 use crate::partition::bundle::indices::{BundleIndex, EntityIndex, FIRST};
 use crate::partition::bundle::prediction::gathering::Contention;
 use crate::partition::bundle::request::{Bundle, RootCommand};

@@ -12,7 +12,7 @@ use super::loaded::{Loaded, Wrong};
 use crate::partition::batch::run::task;
 use crate::partition::bundle::address::{Address, Expect};
 use crate::partition::bundle::attempt::group::Group;
-use crate::partition::bundle::attempt::outcome::{GroupRun, LeftOut, Unrecorded, Write};
+use crate::partition::bundle::attempt::group_run::{GroupRun, LeftOut, Unrecorded, Write};
 use crate::partition::bundle::indices::{BundleIndex, EntityIndex, FIRST};
 use crate::partition::bundle::prediction::costs::Cost;
 use crate::partition::bundle::request::{LatestRun, Progress, RootCommand};

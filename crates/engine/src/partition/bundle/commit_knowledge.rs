@@ -13,8 +13,10 @@ enum State {
     Absent,
     /// This request has had no effect, but an earlier one with the same ids may be recorded.
     Unchecked,
-    /// An append has conflicted, perhaps with itself because a proxy has sent it twice. A lookup
-    /// settles that.
+    /// A lookup has found nothing after the conflict below. The proxy's other copy is then unlikely
+    /// to commit, but later lookups still search for it.
+    AbsentAfterConflict,
+    /// An append has conflicted, perhaps with itself because a proxy has sent it twice.
     Conflicted,
     /// An append had an unknown outcome. It may arrive after any lookup.
     Unknown,
@@ -34,7 +36,11 @@ impl CommitKnowledge {
 
     pub(super) fn lookup_found_nothing(&self) {
         let mut state = self.0.lock();
-        *state = if *state < State::Unknown { State::Absent } else { *state };
+        *state = match *state {
+            State::Absent | State::Unchecked => State::Absent,
+            State::AbsentAfterConflict | State::Conflicted => State::AbsentAfterConflict,
+            State::Unknown | State::Pending => *state,
+        };
     }
 
     pub(super) fn conflicted_behind_proxy(&self) {
@@ -54,25 +60,25 @@ impl CommitKnowledge {
         *state = doubt.max(*state);
     }
 
-    /// Whether an append of this request may be recorded, so that even new ids must be looked up.
-    pub(super) fn may_have_committed(&self) -> bool {
-        *self.0.lock() >= State::Conflicted
+    /// Whether this request may have recorded its ids, so that even new ones must be looked up.
+    pub(super) fn must_look_up(&self) -> bool {
+        *self.0.lock() > State::Unchecked
     }
 
     /// The error to return if the deadline passes while the database is available.
     pub(super) fn timed_out(&self, error: BundleError) -> BundleError {
-        if self.may_have_committed() { UNKNOWN } else { error }
+        if *self.0.lock() >= State::Conflicted { UNKNOWN } else { error }
     }
 
     /// The error to return if the log cannot be read.
     pub(super) fn unreadable(&self, error: BundleError) -> BundleError {
-        if *self.0.lock() == State::Absent { error } else { UNKNOWN }
+        self.unwritable(error).unwrap_or(UNKNOWN)
     }
 
     /// The error to return if the bundle cannot be appended. `None` if a lookup must come first.
     pub(super) fn unwritable(&self, error: BundleError) -> Option<BundleError> {
         match *self.0.lock() {
-            State::Absent => Some(error),
+            State::Absent | State::AbsentAfterConflict => Some(error),
             State::Unchecked | State::Conflicted => None,
             State::Unknown | State::Pending => Some(UNKNOWN),
         }
@@ -122,6 +128,8 @@ mod tests {
                     None => 'l',
                 });
             assert_eq!(String::from_iter(found), expected, "{are_ids_new}, {history}");
+            let was_sent = history.contains("proxy") || history.contains("unknown");
+            assert_eq!(known.must_look_up(), was_sent, "{are_ids_new}, {history}");
         }
     }
 }
