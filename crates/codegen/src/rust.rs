@@ -35,6 +35,7 @@ use super::command::Target;
 use super::{Call, Client, Column, Error, Versioned, ViewReader};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 "#;
 
 /// The names that `mod.rs` re-exports and that `types.rs` uses.
