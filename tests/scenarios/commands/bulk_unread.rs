@@ -28,8 +28,12 @@ const PYTHON: &str = r#"
 import http.client, socket, sys
 body, headers = open(sys.argv[2], "rb").read(), {"Content-Type": "application/x-ndjson"}
 connection = http.client.HTTPConnection(sys.argv[1], timeout=300)
-connection.connect()
+# Set before connecting, so that the window matches the buffer. If a segment is dropped during the
+# stall, its retransmission backs off for about as long as the stall, which is the idle timeout.
+connection.sock = socket.socket()
 connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
+connection.sock.settimeout(connection.timeout)
+connection.sock.connect((connection.host, connection.port))
 if sys.argv[3:] == ["chunked"]:
     headers["Transfer-Encoding"] = "chunked"
     parts = (body[at:at + 65536] for at in range(0, len(body), 65536))
