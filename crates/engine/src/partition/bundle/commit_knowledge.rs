@@ -1,5 +1,5 @@
-//! What is known about whether a bundle has committed. It alone decides whether a caller may be
-//! told that its bundle had no effect.
+//! What is known about whether a bundle has committed. It alone decides whether a failure is
+//! reported as definite or as an unknown outcome.
 
 use crate::partition::command::{BundleError, CommandError};
 use parking_lot::Mutex;

@@ -2,7 +2,7 @@
 //!
 //! A bundle (`request`) waits in the node's `queue`. The `scheduler` takes all that are waiting as
 //! one group, which makes a `plan` of what they touch and an `attempt` to commit them together.
-//! `commit_knowledge` decides what the caller is told if that fails.
+//! `commit_knowledge` decides which error the caller gets if that fails.
 //!
 //! A `transaction` is scheduled and committed as a bundle whose only known command is its root. It
 //! gets its other entities while it runs (`supply`), helped by `prediction`.
