@@ -11,7 +11,7 @@
 use crate::catalog::{CHECKPOINT, OFFSET_KEY, OFFSETS};
 use crate::collection::documents::type_of;
 use quokka_core::{EntityId, EntityType, Partition, ShardId};
-use quokka_storage::store::scan::Reader;
+use quokka_storage::store::Reader;
 use quokka_storage::store::table::{self, IfExists, number, text};
 use quokka_storage::store::{Cells, Sql, SqlStore, Store, StoreError};
 use sea_query::Value;

@@ -7,8 +7,8 @@
 //! sinks, the writer checks the number after each write and undoes what it should not have written.
 
 use quokka_core::EntityKey;
+use quokka_storage::store::Reader;
 use quokka_storage::store::erasures::{self, Step};
-use quokka_storage::store::scan::Reader;
 use quokka_storage::store::table::{self, IfExists};
 use quokka_storage::store::{Dialect, Sql, SqlStore, StoreError};
 use std::collections::HashSet;

@@ -8,8 +8,8 @@ use super::catalog::Catalog;
 use super::durable::Log;
 use super::sequence::Sequence;
 use crate::store::summaries::{self, Holds};
-use crate::store::table::{self, IfExists, Reader, number, text};
-use crate::store::{Content, Dialect, Sql, SqlStore, Store, StoreError, prune};
+use crate::store::table::{self, IfExists, number, text};
+use crate::store::{Content, Dialect, Reader, Sql, SqlStore, Store, StoreError, prune};
 use futures_util::future::try_join_all;
 use quokka_core::{
     CommandName, EntityId, EntityKey, Event, EventOutcome, Json, Partition, StoredEvent, Version,

@@ -2,8 +2,8 @@
 //! `quokka_delivery_claims`.
 
 use super::mysql::history_id;
-use super::table::{self, IfExists, Reader, number, text};
-use super::{Dialect, Sql, SqlStore, StoreError};
+use super::table::{self, IfExists, number, text};
+use super::{Dialect, Reader, Sql, SqlStore, StoreError};
 use sea_query::Value;
 use std::collections::BTreeMap;
 

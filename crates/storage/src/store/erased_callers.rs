@@ -1,7 +1,7 @@
 //! Erases callers in event tables, and records those erasures in `quokka_erased_callers`.
 
-use super::table::{self, IfExists, Reader, name, number, of_events, text};
-use super::{Sql, SqlStore, Store, StoreError, Whereabouts};
+use super::table::{self, IfExists, name, number, of_events, text};
+use super::{Reader, Sql, SqlStore, Store, StoreError, Whereabouts};
 use data_encoding::HEXLOWER;
 use quokka_core::json::write_string;
 use quokka_core::{Json, Partition, StoredEvent, caller};

@@ -1,9 +1,9 @@
 //! The stored state of unfinished erasures: `quokka_erasures`. [`quokka_maintenance::erasure`] runs
 //! the steps; views and the archive read them.
 
-use super::table::{self, IfExists, Reader, number, text};
-use super::{Sql, SqlStore, StoreError};
-use quokka_core::{EntityId, EntityKey, EntityType};
+use super::table::{self, IfExists, number, text};
+use super::{Reader, Sql, SqlStore, StoreError};
+use quokka_core::{EntityKey, EntityType};
 use sea_query::Value;
 use std::collections::BTreeMap;
 
@@ -87,7 +87,7 @@ pub async fn of(store: &dyn SqlStore, entity: &EntityKey) -> Result<Option<Erasu
 async fn select(store: &dyn SqlStore, statement: Sql) -> Result<Vec<Erasure>, StoreError> {
     let read = |mut cells: Reader| {
         let entity_type = EntityType::trusted(&cells.text("entity_type")?);
-        let entity_id = EntityId::trusted(&cells.text("entity_id")?);
+        let entity_id = cells.entity_id()?;
         let step = cells.text("step")?;
         let step = STEPS.iter().find(|(_, name)| *name == step);
         Ok(Erasure {

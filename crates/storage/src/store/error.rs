@@ -1,6 +1,8 @@
 //! Store errors. Each error states whether the operation took effect, so that callers never have to
 //! guess.
 
+pub(super) mod vitess;
+
 use quokka_platform::invariant::Violation;
 
 /// An error while opening a store. The message never contains a password.
@@ -390,23 +392,16 @@ fn sqlite_text(error: &rusqlite::Error) -> String {
     }
 }
 
-fn sqlite_code_of(error: &rusqlite::Error) -> Option<rusqlite::ffi::Error> {
-    match error {
-        rusqlite::Error::SqliteFailure(code, _) => Some(*code),
-        _ => None,
-    }
-}
-
 /// Whether another process holds the required lock.
 pub(super) fn sqlite_is_busy(error: &rusqlite::Error) -> bool {
     use rusqlite::ErrorCode::{DatabaseBusy, DatabaseLocked};
-    sqlite_code_of(error).is_some_and(|code| matches!(code.code, DatabaseBusy | DatabaseLocked))
+    matches!(error.sqlite_error_code(), Some(DatabaseBusy | DatabaseLocked))
 }
 
 /// Classifies a failed BEGIN or INSERT. The transaction is rolled back, so the outcome is known.
 pub(super) fn sqlite_append_error(error: &rusqlite::Error) -> AppendError {
     use rusqlite::ErrorCode as Code;
-    let Some(code) = sqlite_code_of(error) else { return AppendError::Refused(sqlite_text(error)) };
+    let Some(code) = error.sqlite_error() else { return AppendError::Refused(sqlite_text(error)) };
     match (code.code, code.extended_code) {
         (_, rusqlite::ffi::SQLITE_CONSTRAINT_PRIMARYKEY) => AppendError::PositionTaken,
         (_, rusqlite::ffi::SQLITE_CONSTRAINT_UNIQUE) => AppendError::KeyTaken,
@@ -436,7 +431,7 @@ pub(super) fn sqlite_is_full(error: &AppendError) -> bool {
 /// write-ahead log. Any other failure may leave a log that a restart recovers as committed.
 pub(super) fn sqlite_commit_error(error: &rusqlite::Error) -> AppendError {
     use rusqlite::ErrorCode as Code;
-    match sqlite_code_of(error).map(|code| code.code) {
+    match error.sqlite_error_code() {
         Some(Code::DatabaseBusy | Code::DatabaseLocked) => {
             AppendError::Interrupted(sqlite_text(error))
         }
@@ -448,7 +443,7 @@ pub(super) fn sqlite_commit_error(error: &rusqlite::Error) -> AppendError {
 /// Classifies a failed read.
 pub(super) fn sqlite_read_error(error: &rusqlite::Error) -> StoreError {
     use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
-    match sqlite_code_of(error).map(|code| code.code) {
+    match error.sqlite_error_code() {
         Some(DatabaseCorrupt | NotADatabase) => StoreError::Corrupt(sqlite_text(error)),
         _ => StoreError::Unavailable(sqlite_text(error)),
     }

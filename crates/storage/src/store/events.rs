@@ -21,12 +21,11 @@ pub(crate) fn next_read(wanted: usize, read: usize, bytes: usize, bytes_max: usi
     (bytes_max.saturating_sub(bytes) / (bytes / read).max(1)).clamp(1, wanted * FIRST_READ)
 }
 
-/// Parses the column `outcome`.
-pub(super) fn read_outcome(text: &str) -> Result<EventOutcome, StoreError> {
-    match text {
-        "accepted" => Ok(EventOutcome::Accepted),
-        "rejected" => Ok(EventOutcome::Rejected),
-        _ => Err(StoreError::unreadable("outcome")),
+/// The value of the column `outcome`.
+pub(super) fn outcome_column(outcome: EventOutcome) -> &'static str {
+    match outcome {
+        EventOutcome::Accepted => "accepted",
+        EventOutcome::Rejected => "rejected",
     }
 }
 

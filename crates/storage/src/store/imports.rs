@@ -1,7 +1,7 @@
 //! Unfinished imports: the table `quokka_imports`.
 
-use super::table::{self, IfExists, Reader, number, text};
-use super::{Sql, SqlStore, StoreError};
+use super::table::{self, IfExists, number, text};
+use super::{Reader, Sql, SqlStore, StoreError};
 use quokka_core::LogIdentity;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,10 @@
 //! The stored form of the leader's lease.
 
 use super::StoreError;
+use super::reader::{Cell, Reader};
 use quokka_core::{Member, Term};
+
+pub(super) const SELECT: &str = "SELECT holder, member, term, beat FROM quokka_lease WHERE id = 1";
 
 /// The single row that identifies the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +24,13 @@ pub(super) fn write_member(member: &Member) -> Result<String, StoreError> {
     serde_json::to_string(member).map_err(|error| StoreError::Corrupt(error.to_string()))
 }
 
-/// Parses the `member` column.
-pub(super) fn read_member(text: &str) -> Result<Member, StoreError> {
-    serde_json::from_str(text).map_err(|_| StoreError::unreadable("member"))
+/// Decodes the row of [`SELECT`].
+pub(super) fn read(mut cells: Reader<impl Iterator<Item: Cell>>) -> Result<Lease, StoreError> {
+    Ok(Lease {
+        holder: cells.text_or_null("holder")?,
+        member: serde_json::from_str(&cells.text("member")?)
+            .map_err(|_| StoreError::unreadable("member"))?,
+        term: Term(cells.number("term")?),
+        beat: cells.number("beat")?,
+    })
 }

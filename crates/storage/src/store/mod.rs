@@ -31,6 +31,7 @@ pub mod memory;
 pub mod mysql;
 mod open;
 pub mod prune;
+mod reader;
 pub mod restore;
 mod samples;
 pub mod scan;
@@ -44,7 +45,6 @@ pub mod table;
 pub mod tasks;
 pub mod unique;
 pub mod unique_builds;
-mod vitess_error;
 
 pub use database::{Findings, Inspection, LeaseStore, Options, SqlStore, Store, Whereabouts};
 pub use error::{AppendError, OpenError, StoreError};
@@ -54,5 +54,6 @@ pub use events::{
 };
 pub use lease::Lease;
 pub use open::{check_url, inspect, open, open_as_it_is};
+pub use reader::Reader;
 pub use server_pin::ServerPin;
 pub use sql::{Cells, Dialect, Sql};

@@ -4,11 +4,12 @@
 //! [`insert`] is the only INSERT into event tables that ignores a duplicate key. An existing row is
 //! the same event, left by an interrupted call.
 
+use super::events::outcome_column;
 use super::table::{self, IfExists, number, text};
 use super::{ADDED_COLUMNS, Dialect, EVENT_COLUMNS, Sql, SqlStore, StoreError, Whereabouts};
 use jiff::Timestamp;
 use quokka_core::event::ROW_OVERHEAD;
-use quokka_core::{EventOutcome, Json, Partition, StoredEvent};
+use quokka_core::{Json, Partition, StoredEvent};
 use sea_query::{CaseStatement, Expr, ExprTrait, Query, SelectStatement, Value};
 
 /// The approximate size of one statement, in bytes.
@@ -154,10 +155,6 @@ fn row(
     partition: &Partition,
     StoredEvent { event, committed_at }: &StoredEvent,
 ) -> Result<Vec<Value>, StoreError> {
-    let outcome = match event.outcome {
-        EventOutcome::Accepted => "accepted",
-        EventOutcome::Rejected => "rejected",
-    };
     let committed_at = if dialect == Dialect::Sqlite {
         Value::BigInt(Some(*committed_at))
     } else {
@@ -174,7 +171,7 @@ fn row(
         number(event.version),
         text(event.command_id.as_str()),
         text(event.command.as_str()),
-        text(outcome),
+        text(outcome_column(event.outcome)),
         text(&event.handler_version.0),
         optional(Some(event.request.as_str()).filter(|request| *request != "null")),
         text(event.response.as_str()),

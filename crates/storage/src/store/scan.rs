@@ -1,15 +1,12 @@
 //! Reads an event table directly. [`Table`] accepts any table format, and continues past unreadable
 //! rows.
 
-use super::events::read_outcome;
-pub use super::table::Reader;
+use super::reader::{self, Reader};
 use super::table::of_events;
-use super::{
-    ADDED_COLUMNS, Cells, Dialect, EVENT_COLUMNS, KeptState, Sql, SqlStore, StoreError, Whereabouts,
-};
+use super::{ADDED_COLUMNS, Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
 use quokka_core::{
-    BundlePart, CommandId, CommandName, EntityId, EntityType, Event, EventPosition, HandlerVersion,
-    Head, Json, Needs, Partition, ShardCount, ShardId, StoredEvent,
+    CommandId, EntityId, EntityType, EventPosition, Head, Json, Partition, ShardCount, ShardId,
+    StoredEvent,
 };
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -45,9 +42,9 @@ impl Table {
         };
         let there = store.select(Sql::plain(list), BYTES_MAX).await?;
         let has = |column| there.iter().any(|row| row[0].as_deref() == Some(column));
-        let mut columns = EVENT_COLUMNS[1..].to_vec();
-        columns.extend(ADDED_COLUMNS.map(|column| if has(column) { column } else { "NULL" }));
-        let mut columns = columns.join(", ");
+        let is_missing = |column| ADDED_COLUMNS.contains(&column) && !has(column);
+        let columns = reader::EVENT.split(", ").map(|it| if is_missing(it) { "NULL" } else { it });
+        let mut columns = Vec::from_iter(columns).join(", ");
         if !is_sqlite {
             columns = columns.replace("committed_at", COMMIT_MICROS);
         }
@@ -175,16 +172,11 @@ pub(crate) async fn states_after(
     }
     let read = |cells: Cells| {
         let mut cells = Reader(cells.into_iter());
-        let id = EntityId::trusted(&cells.text("entity_id")?);
+        let id = cells.entity_id()?;
         if cells.0.len() == 0 {
             return Ok((id, None));
         }
-        let state = cells.document();
-        let position = EventPosition {
-            version: cells.number("version")?,
-            event_id: cells.number("event_id")?,
-            committed_at: cells.number("committed_at")?,
-        };
+        let (state, position) = (cells.document("state")?, cells.position()?);
         let shape = cells.optional("shape")?.unwrap_or(0);
         let head = Head {
             event_id: position.event_id,
@@ -284,53 +276,12 @@ pub async fn changed(
     let mut changed = Vec::new();
     for cells in store.select_at(Whereabouts::Shard(shard), Sql::plain(select), usize::MAX).await? {
         let mut cells = Reader(cells.into_iter());
-        changed.push((cells.number("handled_at")?, EntityId::trusted(&cells.text("entity_id")?)));
+        changed.push((cells.number("handled_at")?, cells.entity_id()?));
     }
     Ok(changed)
 }
 
 fn row(cells: Cells) -> Result<Row, StoreError> {
-    let mut cells = Reader(cells.into_iter());
-    let event_id = cells.number("event_id")?;
-    Ok((event_id, cells.event(event_id)))
-}
-
-impl Reader {
-    fn document(&mut self) -> Option<Json> {
-        self.0.next().flatten().map(Json::trusted)
-    }
-
-    fn event(mut self, event_id: u64) -> Result<StoredEvent, StoreError> {
-        let mut event = Event {
-            event_id,
-            entity_id: EntityId::trusted(&self.text("entity_id")?),
-            version: self.number("version")?,
-            command_id: CommandId::trusted(&self.text("command_id")?),
-            command: CommandName::trusted(&self.text("command_name")?),
-            outcome: read_outcome(&self.text("outcome")?)?,
-            handler_version: HandlerVersion(self.text("handler_version")?.into()),
-            request: self.document().unwrap_or_else(Json::null),
-            response: Json::trusted(self.text("response")?),
-            state: self.document(),
-            handled_at: self.number("handled_at")?,
-            patch: None,
-            bundle: None,
-            caller: None,
-            shape: 0,
-            tasks: None,
-            needs: Needs::default(),
-        };
-        let committed_at = self.number("committed_at")?;
-        let kept =
-            KeptState::from_columns(event.version, event.state, self.optional("state_base")?)?;
-        (event.state, event.patch) = (kept.state, kept.patch);
-        let id: Option<String> = self.optional("bundle_id")?;
-        let (size, index) = (self.optional("bundle_size")?, self.optional("bundle_index")?);
-        event.bundle = BundlePart::from_columns(id.as_deref(), size, index)
-            .map_err(|_| StoreError::unreadable("bundle_id"))?;
-        event.caller = self.document();
-        event.shape = self.optional("shape")?.unwrap_or(0);
-        event.tasks = self.document();
-        Ok(StoredEvent { event, committed_at })
-    }
+    let event_id = Reader(cells.iter().cloned()).number("event_id")?;
+    Ok((event_id, Reader(cells.into_iter()).event()))
 }

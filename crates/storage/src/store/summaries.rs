@@ -1,8 +1,8 @@
 //! Reads what decides whether a row of an event table can be removed, without its documents.
 
 use super::scan::COMMIT_MICROS;
-use super::table::{Reader, of_events, text};
-use super::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
+use super::table::{of_events, text};
+use super::{Cells, Dialect, Reader, Sql, SqlStore, StoreError, Whereabouts};
 use quokka_core::event::ERASED;
 use quokka_core::{EntityId, Partition, Version};
 use std::ops::RangeInclusive;
@@ -87,7 +87,7 @@ async fn select(
         let mut cells = Reader(cells.into_iter());
         Ok(Summary {
             event_id: cells.number("event_id")?,
-            id: EntityId::trusted(&cells.text("entity_id")?),
+            id: cells.entity_id()?,
             version: cells.number("version")?,
             committed_at: cells.number("committed_at")?,
             handled_at: cells.optional("handled_at")?.unwrap_or(0),

@@ -1,9 +1,8 @@
 //! Engine-independent helpers for statements: names, values, inserts and reads.
 
-use super::{Dialect, Sql, SqlStore, StoreError};
+use super::{Dialect, Reader, Sql, SqlStore, StoreError};
 use quokka_core::EntityType;
 use sea_query::{Alias, DynIden, Expr, IntoIden, OnConflict, Query, Value};
-use std::str::FromStr;
 
 /// The maximum number of rows in one INSERT.
 pub(super) const ROWS_MAX: usize = 500;
@@ -126,25 +125,4 @@ pub(crate) async fn select_if_exists<T>(
     read: fn(Reader) -> Result<T, StoreError>,
 ) -> Result<Vec<T>, StoreError> {
     if exists(store, table).await? { select(store, query, read).await } else { Ok(Vec::new()) }
-}
-
-/// The cells of a row, taken from left to right.
-pub struct Reader(pub std::vec::IntoIter<Option<String>>);
-
-impl Reader {
-    /// Takes a cell that must not be NULL.
-    pub fn text(&mut self, column: &str) -> Result<String, StoreError> {
-        self.0.next().flatten().ok_or_else(|| StoreError::unreadable(column))
-    }
-
-    /// Takes and parses a cell that may be NULL.
-    pub fn optional<T: FromStr>(&mut self, column: &str) -> Result<Option<T>, StoreError> {
-        let parsed = self.0.next().flatten().map(|text| text.parse()).transpose();
-        parsed.map_err(|_| StoreError::unreadable(column))
-    }
-
-    /// Takes and parses a cell that must not be NULL.
-    pub fn number<T: FromStr>(&mut self, column: &str) -> Result<T, StoreError> {
-        self.optional(column)?.ok_or_else(|| StoreError::unreadable(column))
-    }
 }

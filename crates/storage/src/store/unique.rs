@@ -3,8 +3,8 @@
 //! Its statements inline their values, because there may be more than an engine's parameter limit.
 //! The values are only numbers and validated identifiers.
 
-use super::table::{self, Reader};
-use super::{Dialect, Sql, SqlStore, StoreError};
+use super::table;
+use super::{Dialect, Reader, Sql, SqlStore, StoreError};
 use quokka_core::unique::{Claims, Holders, UniqueIndex, ValueHash};
 use quokka_core::{EntityId, EntityType};
 
@@ -164,7 +164,7 @@ async fn read_holders(store: &dyn SqlStore, select: Sql) -> Result<Holders, Stor
         let mut cells = Reader(cells.into_iter());
         let hash = ValueHash::from_str_radix(&cells.text("value")?, 16);
         let hash = hash.map_err(|_| StoreError::unreadable("value"))?;
-        holders.insert(hash, EntityId::trusted(&cells.text("entity_id")?));
+        holders.insert(hash, cells.entity_id()?);
     }
     Ok(holders)
 }

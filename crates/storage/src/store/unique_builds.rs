@@ -4,8 +4,8 @@
 //! its row, and every write of the build checks the owner in the same transaction. An owner ends
 //! its build before it activates or removes the index, so nobody can take over such an index.
 
-use super::table::{self, IfExists, Reader, number, text};
-use super::{Sql, SqlStore, StoreError, unique};
+use super::table::{self, IfExists, number, text};
+use super::{Reader, Sql, SqlStore, StoreError, unique};
 use quokka_core::EntityType;
 use quokka_core::unique::{Claims, UniqueIndex};
 use quokka_platform::clock::now_micros;

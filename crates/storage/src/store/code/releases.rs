@@ -3,8 +3,8 @@
 //! A release is stored as a draft first. [`rules::switch`](super::rules::switch) numbers it, in the
 //! statement that moves the pointer.
 
-use crate::store::table::{self, IfExists, Reader, number, text};
-use crate::store::{Sql, SqlStore, StoreError};
+use crate::store::table::{self, IfExists, number, text};
+use crate::store::{Reader, Sql, SqlStore, StoreError};
 use sea_query::Value;
 use std::ops::RangeInclusive;
 

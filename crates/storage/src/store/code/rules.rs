@@ -11,8 +11,8 @@
 
 use super::releases::{self, Pointer};
 use crate::store::format::{COMPACT, OLDEST_SCHEMA, WITH_RELEASE};
-use crate::store::table::{self, IfExists, Reader, number, text};
-use crate::store::{Dialect, Sql, SqlStore, StoreError};
+use crate::store::table::{self, IfExists, number, text};
+use crate::store::{Dialect, Reader, Sql, SqlStore, StoreError};
 use quokka_core::unique::UniqueIndex;
 use quokka_core::{EntityType, HandlerVersion};
 use quokka_platform::task::BoxFuture;

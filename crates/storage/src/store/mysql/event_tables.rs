@@ -61,8 +61,7 @@ async fn unique_keys(
     for row in pool.query(statement::keys(entity_type).as_bytes()).await.map_err(read_error)? {
         let mut cells = Cells::new(row);
         // A key on an expression has no columns.
-        let (table, key) = (cells.text("name")?, cells.text_or_null("key")?.unwrap_or_default());
-        keys.insert((table.to_string(), key.to_string()));
+        keys.insert((cells.text("name")?, cells.text_or_null("key")?.unwrap_or_default()));
     }
     Ok(keys)
 }

@@ -191,11 +191,11 @@ impl Row {
         let text = cells.text_or_null("state")?;
         let (exists, mut state) = (text.is_some(), None);
         if let Some(text) = text.filter(|text| !text.is_empty()) {
-            let base = cells.number_or_null("state_base")?;
+            let base = cells.optional("state_base")?;
             let kept = KeptState::from_columns(version, Some(Json::trusted(text)), base)?;
             let (event_id, committed_at) =
                 (cells.number("event_id")?, cells.number("committed_at")?);
-            let shape = cells.number_or_null("shape")?.unwrap_or(0);
+            let shape = cells.optional("shape")?.unwrap_or(0);
             state = Some((kept, EventPosition { version, event_id, committed_at }, shape));
         }
         Ok(Row { id, version, exists, state })

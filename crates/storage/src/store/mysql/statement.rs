@@ -167,15 +167,15 @@ pub(super) fn histories(
 
 /// The columns of an event's position.
 const POSITION: &str =
-    "entity_id, version, event_id, TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
+    "version, event_id, TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
 
-/// The position of the newest event of each id.
+/// Each id, with the position of its newest event.
 pub(super) fn newest_positions(
     entity_type: &EntityType,
     ids: &[EntityId],
     read_mode: ReadMode,
 ) -> Statement {
-    let mut statement = by_version(POSITION, entity_type);
+    let mut statement = by_version(&format!("entity_id, {POSITION}"), entity_type);
     are_newest(&mut statement, entity_type, ids, read_mode);
     statement.sql(read_mode.lock());
     statement

@@ -250,8 +250,8 @@ impl EventStore for MysqlStore {
             for row in
                 self.rows(statement::newest_positions(entity_type, chunk, self.read_mode())).await?
             {
-                let (id, position) = Cells::new(row).position()?;
-                found.insert(id, position);
+                let mut cells = Cells::new(row);
+                found.insert(cells.entity_id()?, cells.position()?);
             }
         }
         Ok(ids.iter().map(|id| found.get(id).copied()).collect())
@@ -295,7 +295,7 @@ impl EventStore for MysqlStore {
         self.rows(statement::positions(entity_type, id, versions))
             .await?
             .into_iter()
-            .map(|row| Ok(Cells::new(row).position()?.1))
+            .map(|row| Cells::new(row).position())
             .collect()
     }
 
@@ -352,7 +352,8 @@ impl EventStore for MysqlStore {
         for chunk in wanted.chunks(CHUNK) {
             let statement = statement::states(entity_type, chunk);
             for row in rows_within(&self.pool, statement, wanted.len(), bytes_left).await? {
-                let (id, kept) = Cells::new(row).state()?;
+                let mut cells = Cells::new(row);
+                let (id, kept) = (cells.entity_id()?, cells.state()?);
                 bytes_left = bytes_left.saturating_sub(kept.bytes());
                 found.entry(id).or_default().push(kept);
             }

@@ -2,7 +2,7 @@
 //! limit is exhausted or a privilege was revoked.
 
 use crate::store::error::mysql_lasting_code;
-use crate::store::vitess_error::of_mysql;
+use crate::store::error::vitess::of_mysql;
 use mysql_async::Error;
 use parking_lot::Mutex;
 use std::time::Duration;

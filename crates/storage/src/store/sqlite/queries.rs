@@ -1,10 +1,10 @@
 //! Queries shared by several methods.
 
-use super::rows::integer;
+use super::rows::cells;
 use crate::store::error::StoreError;
 use crate::store::table::of_events;
 use crate::store::{Dialect, LogNow};
-use quokka_core::EntityType;
+use quokka_core::{EntityType, ShardId, StoredEvent};
 use rusqlite::{Connection, OptionalExtension, Row};
 
 /// The quoted name of an entity type's table. SQLite reserves names that start with `sqlite_`, so
@@ -63,22 +63,37 @@ pub(super) fn many<T>(
     Ok(found)
 }
 
-/// Selects the largest event id of the shard `?1`, or 0 if it has no events.
-pub(super) fn select_last_id(entity_type: &EntityType) -> String {
-    format!("SELECT COALESCE(MAX(event_id), 0) FROM {} WHERE shard = ?1", table(entity_type))
+/// Reads events up to the one that reaches `bytes_max`.
+pub(super) fn events(
+    connection: &Connection,
+    sql: &str,
+    parameters: impl rusqlite::Params,
+    bytes_max: usize,
+) -> Result<Vec<StoredEvent>, StoreError> {
+    many(connection, sql, parameters, bytes_max, |row| cells(row).event(), |it| it.event.weight())
+}
+
+/// The largest event id of a shard, or 0 if it has no events.
+pub(super) fn last_id(
+    connection: &Connection,
+    table: &str,
+    shard: ShardId,
+) -> Result<u64, StoreError> {
+    let select = format!("SELECT COALESCE(MAX(event_id), 0) FROM {table} WHERE shard = ?1");
+    connection
+        .prepare_cached(&select)?
+        .query_row([shard.0], |row| Ok(cells(row).number("event_id")))?
 }
 
 /// Reads the current state of the log.
 pub(super) fn log_now(connection: &Connection) -> Result<LogNow, StoreError> {
-    let mut statement = connection
-        .prepare_cached("SELECT erased, restored, edition FROM quokka_log WHERE id = 1")?;
-    let numbers = statement.query_row([], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)));
-    let (erased, restored, fence): (i64, i64, i64) = numbers?;
-    Ok(LogNow {
-        erased: integer(erased, "erased")?,
-        restored: integer(restored, "restored")?,
-        edition: fence.unsigned_abs(),
-    })
+    let read = |row: &Row| {
+        let mut cells = cells(row);
+        let (erased, restored) = (cells.number("erased")?, cells.number("restored")?);
+        Ok(LogNow { erased, restored, edition: cells.number::<i64>("edition")?.unsigned_abs() })
+    };
+    let select = "SELECT erased, restored, edition FROM quokka_log WHERE id = 1";
+    connection.prepare_cached(select)?.query_row([], |row| Ok(read(row)))?
 }
 
 pub(super) fn signed(number: u64) -> i64 {

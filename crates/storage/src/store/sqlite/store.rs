@@ -1,17 +1,14 @@
 //! The store traits for SQLite.
 
 use super::fence::fence;
-use super::queries::{first_there, log_now, many, one, select_last_id, signed, table};
+use super::queries::{events, first_there, last_id, log_now, many, one, signed, table};
 use super::readers::Readers;
-use super::rows::{
-    SELECT_FULL, SELECT_HEAD, SELECT_POSITION, SELECT_STATE, SELECT_WITHOUT_STATE, event, head,
-    integer, position,
-};
+use super::rows::{SELECT_HEAD, SELECT_POSITION, cells, select_event};
 use super::writer::{Part, Writer};
 use super::{connection, rows, writer};
 use crate::store::error::{AppendError, OpenError, StoreError};
 use crate::store::events::event_weight;
-use crate::store::lease::{read_member, write_member};
+use crate::store::lease::{self, write_member};
 use crate::store::{
     Cells, Content, Dialect, EVENT_COLUMNS, End, EventStore, Heads, Inspection, KeptState, Lease,
     LeaseStore, Listing, LogNow, Options, Sql, SqlStore, Store,
@@ -20,10 +17,10 @@ use async_trait::async_trait;
 use quokka_core::tasks::{Effects, Firing};
 use quokka_core::{
     CommandId, EntityId, EntityType, Event, EventPosition, Head, LogIdentity, Partition,
-    ShardCount, ShardId, StoredEvent, Term, Version,
+    ShardCount, ShardId, StoredEvent, Version,
 };
 use quokka_platform::task;
-use rusqlite::{Connection, OptionalExtension, params};
+use rusqlite::{Connection, Row, params};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -177,12 +174,9 @@ impl EventStore for SqliteStore {
     }
 
     async fn head(&self, partition: &Partition) -> Result<u64, StoreError> {
-        let (sql, shard) = (select_last_id(&partition.entity_type), partition.shard.0);
+        let partition = partition.clone();
         let read = move |connection: &Connection| {
-            integer(
-                connection.prepare_cached(&sql)?.query_row([shard], |row| row.get(0))?,
-                "event_id",
-            )
+            last_id(connection, &table(&partition.entity_type), partition.shard)
         };
         self.readers.read(read).await
     }
@@ -218,11 +212,12 @@ impl EventStore for SqliteStore {
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let sql = format!(
-            "{SELECT_FULL} FROM {} WHERE entity_id = ?1 ORDER BY version DESC LIMIT 1",
+            "{} FROM {} WHERE entity_id = ?1 ORDER BY version DESC LIMIT 1",
+            select_event(Content::Whole),
             table(entity_type)
         );
         let read = move |connection: &Connection, id: &EntityId| {
-            one(connection, &sql, [id.as_str()], event)
+            one(connection, &sql, [id.as_str()], |row| cells(row).event())
         };
         self.readers.read_each_within(ids, bytes_max, event_weight, read).await
     }
@@ -237,7 +232,7 @@ impl EventStore for SqliteStore {
             table(entity_type)
         );
         let read = move |connection: &Connection, id: &EntityId| {
-            one(connection, &sql, [id.as_str()], position)
+            one(connection, &sql, [id.as_str()], |row| cells(row).position())
         };
         self.readers.read_each(ids, read).await
     }
@@ -252,8 +247,12 @@ impl EventStore for SqliteStore {
              ORDER BY version DESC LIMIT 1",
             table(entity_type)
         );
+        let timed_head = |row: &Row| {
+            let mut cells = cells(row);
+            Ok((cells.head()?, cells.number("committed_at")?))
+        };
         let read = move |connection: &Connection, (id, version): &(EntityId, Version)| {
-            one(connection, &sql, (id.as_str(), signed(*version)), rows::timed_head)
+            one(connection, &sql, (id.as_str(), signed(*version)), timed_head)
         };
         self.readers.read_each(versions, read).await.map(Some)
     }
@@ -268,7 +267,7 @@ impl EventStore for SqliteStore {
             table(entity_type)
         );
         let read = move |connection: &Connection, id: &EntityId| {
-            Ok(one(connection, &sql, [id.as_str()], position)?.is_some())
+            Ok(one(connection, &sql, [id.as_str()], |row| cells(row).position())?.is_some())
         };
         self.readers.read_each(ids, read).await
     }
@@ -285,7 +284,7 @@ impl EventStore for SqliteStore {
         );
         let id = id.clone();
         let read = move |connection: &Connection, version: &Version| {
-            one(connection, &sql, (id.as_str(), signed(*version)), position)
+            one(connection, &sql, (id.as_str(), signed(*version)), |row| cells(row).position())
         };
         Ok(self.readers.read_each(versions, read).await?.into_iter().flatten().collect())
     }
@@ -305,11 +304,12 @@ impl EventStore for SqliteStore {
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
         let sql = format!(
-            "{SELECT_WITHOUT_STATE} FROM {} WHERE entity_id = ?1 AND command_id = ?2",
+            "{} FROM {} WHERE entity_id = ?1 AND command_id = ?2",
+            select_event(Content::WithoutState),
             table(entity_type)
         );
         let read = move |connection: &Connection, (id, command): &(EntityId, CommandId)| {
-            one(connection, &sql, [id.as_str(), command.as_str()], event)
+            one(connection, &sql, [id.as_str(), command.as_str()], |row| cells(row).event())
         };
         self.readers.read_each_within(commands, bytes_max, event_weight, read).await
     }
@@ -323,19 +323,14 @@ impl EventStore for SqliteStore {
         bytes_max: usize,
         content: Content,
     ) -> Result<Vec<StoredEvent>, StoreError> {
-        let select = match content {
-            Content::Whole => SELECT_FULL,
-            Content::WithoutState => SELECT_WITHOUT_STATE,
-        };
         let sql = format!(
-            "{select} FROM {} WHERE entity_id = ?1 AND version > ?2 ORDER BY version LIMIT ?3",
+            "{} FROM {} WHERE entity_id = ?1 AND version > ?2 ORDER BY version LIMIT ?3",
+            select_event(content),
             table(entity_type)
         );
         let (id, after, limit) = (id.clone(), signed(after), signed(limit as u64));
         let read = move |connection: &Connection| {
-            many(connection, &sql, params![id.as_str(), after, limit], bytes_max, event, |stored| {
-                stored.event.weight()
-            })
+            events(connection, &sql, params![id.as_str(), after, limit], bytes_max)
         };
         self.readers.read(read).await
     }
@@ -347,14 +342,15 @@ impl EventStore for SqliteStore {
         bytes_max: usize,
     ) -> Result<Vec<Vec<KeptState>>, StoreError> {
         let sql = format!(
-            "{SELECT_STATE} FROM {} WHERE entity_id = ?1 AND version BETWEEN ?2 AND ?3 ORDER BY version",
+            "SELECT version, state, state_base FROM {} \
+             WHERE entity_id = ?1 AND version BETWEEN ?2 AND ?3 ORDER BY version",
             table(entity_type)
         );
         let weight = |kept: &Vec<KeptState>| kept.iter().map(KeptState::bytes).sum::<usize>();
         let read = move |connection: &Connection,
                          (id, versions): &(EntityId, RangeInclusive<Version>)| {
             let bounds = (id.as_str(), signed(*versions.start()), signed(*versions.end()));
-            many(connection, &sql, bounds, usize::MAX, rows::state, |_| 0)
+            many(connection, &sql, bounds, usize::MAX, |row| cells(row).state(), |_| 0)
         };
         self.readers.read_each_within(wanted, bytes_max, weight, read).await
     }
@@ -385,10 +381,10 @@ impl EventStore for SqliteStore {
                     return Ok(Listing { entities, next: Some(EntityId::trusted(&after)) });
                 }
                 let Some((id, entries)) = first_there(&mut next, &after)? else { break };
-                let (version, exists): (i64, bool) =
-                    newest.query_row([&id], |row| Ok((row.get(0)?, row.get(1)?)))?;
+                let read = |row: &Row| Ok((cells(row).number("version"), row.get::<_, bool>(1)?));
+                let (version, exists) = newest.query_row([&id], read)?;
                 if exists {
-                    entities.push((EntityId::trusted(&id), integer(version, "version")?));
+                    entities.push((EntityId::trusted(&id), version?));
                 }
                 passed += entries + usize::from(!exists);
                 after = id;
@@ -403,12 +399,11 @@ impl EventStore for SqliteStore {
         let read = move |connection: &Connection| {
             let mut partitions = Vec::new();
             for entity_type in entity_types {
-                let mut statement = connection.prepare_cached(&select_last_id(&entity_type))?;
+                let table = table(&entity_type);
                 for shard in (0..shards).map(ShardId) {
-                    let head: i64 = statement.query_row([shard.0], |row| row.get(0))?;
-                    if head > 0 {
-                        let partition = Partition { entity_type: entity_type.clone(), shard };
-                        partitions.push((partition, integer(head, "event_id")?));
+                    if let head @ 1.. = last_id(connection, &table, shard)? {
+                        partitions
+                            .push((Partition { entity_type: entity_type.clone(), shard }, head));
                     }
                 }
             }
@@ -427,7 +422,8 @@ impl EventStore for SqliteStore {
                     "{SELECT_HEAD} FROM {table} WHERE shard = ?1 AND event_id IN (?2, (SELECT MAX(event_id) FROM {table} WHERE shard = ?1)) ORDER BY event_id"
                 );
                 let ids = (partition.shard.0, signed(*known));
-                let heads = many(connection, &sql, ids, usize::MAX, head, |_| 0)?;
+                let heads =
+                    many(connection, &sql, ids, usize::MAX, |row| cells(row).head(), |_| 0)?;
                 ends.push(End {
                     known: heads.iter().find(|head| head.event_id == *known).cloned(),
                     newest: heads.into_iter().next_back(),
@@ -454,14 +450,13 @@ impl EventStore for SqliteStore {
         bytes_max: usize,
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let sql = format!(
-            "{SELECT_FULL} FROM {} WHERE shard = ?1 AND event_id > ?2 ORDER BY event_id LIMIT ?3",
+            "{} FROM {} WHERE shard = ?1 AND event_id > ?2 ORDER BY event_id LIMIT ?3",
+            select_event(Content::Whole),
             table(&partition.entity_type)
         );
         let (shard, after, limit) = (partition.shard.0, signed(after), signed(limit as u64));
         let read = move |connection: &Connection| {
-            many(connection, &sql, params![shard, after, limit], bytes_max, event, |stored| {
-                stored.event.weight()
-            })
+            events(connection, &sql, params![shard, after, limit], bytes_max)
         };
         self.readers.read(read).await
     }
@@ -479,24 +474,8 @@ impl EventStore for SqliteStore {
 #[async_trait]
 impl LeaseStore for SqliteStore {
     async fn lease(&self) -> Result<Option<Lease>, StoreError> {
-        let read = |connection: &Connection| {
-            let mut statement = connection.prepare_cached(
-                "SELECT holder, member, term, beat FROM quokka_lease WHERE id = 1",
-            )?;
-            let row = statement
-                .query_row([], |row| {
-                    Ok((row.get(0)?, row.get::<_, String>(1)?, row.get(2)?, row.get(3)?))
-                })
-                .optional()?;
-            let Some((holder, member, term, beat)) = row else { return Ok(None) };
-            Ok(Some(Lease {
-                holder,
-                member: read_member(&member)?,
-                term: Term(integer(term, "term")?),
-                beat: integer(beat, "beat")?,
-            }))
-        };
-        self.readers.read(read).await
+        let read = |row: &Row| lease::read(cells(row));
+        self.readers.read(move |connection| one(connection, lease::SELECT, [], read)).await
     }
 
     async fn swap_lease(&self, expected: Option<&Lease>, next: &Lease) -> Result<bool, StoreError> {

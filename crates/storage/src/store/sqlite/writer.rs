@@ -8,15 +8,16 @@
 
 use super::connection::OpenFile;
 use super::queries::table;
-use super::rows::{SELECT_HEAD, head};
+use super::rows::{SELECT_HEAD, cells};
 use super::tasks;
 use crate::store::error::{
     AppendError, OpenError, StoreError, sqlite_append_error, sqlite_commit_error, sqlite_is_full,
 };
+use crate::store::events::outcome_column;
 use crate::store::sql::{Bound, Sql, bound};
 use quokka_core::tasks::Effects;
 use quokka_core::unique::Claims;
-use quokka_core::{Event, EventOutcome, Guards, Head, Json, ShardId, Unchanged};
+use quokka_core::{Event, Guards, Head, Json, ShardId, Unchanged};
 use quokka_platform::clock::now_micros;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, params};
@@ -235,7 +236,9 @@ fn has_needs(connection: &Connection, part: &Part, event: &Event) -> Result<bool
             part.table
         ))?;
         let found: Option<Head> = statement
-            .query_row(params![part.shard.0, integer(before.event_id)?], |row| Ok(head(row).ok()))
+            .query_row(params![part.shard.0, integer(before.event_id)?], |row| {
+                Ok(cells(row).head().ok())
+            })
             .optional()?
             .flatten();
         if found.is_none_or(|found| !before.is_still(&found)) {
@@ -324,10 +327,6 @@ fn insert(connection: &Connection, part: &Part, committed_at: i64) -> Result<(),
     );
     let mut statement = connection.prepare_cached(&sql)?;
     for event in &part.events {
-        let outcome = match event.outcome {
-            EventOutcome::Accepted => "accepted",
-            EventOutcome::Rejected => "rejected",
-        };
         statement.execute(params![
             part.shard.0,
             integer(event.event_id)?,
@@ -335,7 +334,7 @@ fn insert(connection: &Connection, part: &Part, committed_at: i64) -> Result<(),
             integer(event.version)?,
             event.command_id.as_str(),
             event.command.as_str(),
-            outcome,
+            outcome_column(event.outcome),
             event.handler_version.0.as_str(),
             Some(event.request.as_str()).filter(|request| *request != "null"),
             event.response.as_str(),
@@ -387,6 +386,7 @@ fn integer(number: u64) -> Result<i64, rusqlite::Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quokka_core::EventOutcome;
     use quokka_core::{CommandId, CommandName, EntityId, HandlerVersion};
 
     fn connection() -> Connection {

@@ -2,8 +2,8 @@
 //! total number of tasks.
 
 use super::row::{Row, now, select_all};
-use crate::store::table::{Reader, text};
-use crate::store::{Dialect, Sql, SqlStore, StoreError};
+use crate::store::table::text;
+use crate::store::{Dialect, Reader, Sql, SqlStore, StoreError};
 use quokka_core::{ShardId, expiry};
 use quokka_platform::clock::now_micros;
 

@@ -1,8 +1,8 @@
 //! The table `quokka_expiry_holds`: for each activation of a type's code, which stored documents it
 //! may not delete until an operator allows that.
 
-use crate::store::table::{self, IfExists, Reader, text};
-use crate::store::{Sql, SqlStore, StoreError};
+use crate::store::table::{self, IfExists, text};
+use crate::store::{Reader, Sql, SqlStore, StoreError};
 use quokka_core::{EntityType, HandlerVersion};
 use sea_query::Value;
 use std::fmt;

@@ -2,8 +2,8 @@
 //! wait until an operator releases them. After a failover, which quokka detects automatically, they
 //! continue.
 
-use crate::store::table::{self, IfExists, Reader, number};
-use crate::store::{Sql, SqlStore, StoreError};
+use crate::store::table::{self, IfExists, number};
+use crate::store::{Reader, Sql, SqlStore, StoreError};
 
 const TABLE: &str = "quokka_tasks_released";
 const ON_SERVERS: &str = include_str!("../../../assets/schema/mysql/quokka_tasks_released.sql");

@@ -2,8 +2,8 @@
 
 use super::row::{Row, clock, exists, select_all};
 use super::transfer::put;
-use crate::store::table::{self, IfExists, Reader, number, text};
-use crate::store::{Sql, SqlStore, Store, StoreError};
+use crate::store::table::{self, IfExists, number, text};
+use crate::store::{Reader, Sql, SqlStore, Store, StoreError};
 use quokka_core::tasks::{First, JOBS, JobId, JobOptions, JobReport, JobWarning, NewTask};
 use quokka_core::{EntityId, EntityKey, EntityType, Json, Version};
 use sea_query::Value;

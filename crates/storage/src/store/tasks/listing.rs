@@ -3,8 +3,8 @@
 
 use super::due::{addresses, by};
 use super::row::{IS_TASK, Row, TIMERS, clock, key_values, read_key, select_all};
-use crate::store::table::{Reader, text};
-use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
+use crate::store::table::text;
+use crate::store::{Cells, Dialect, Reader, Sql, SqlStore, StoreError, Whereabouts};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::tasks::{OPERATORS, TaskKey, task_name};
 use quokka_core::{EntityId, EntityKey, EntityType};

@@ -1,10 +1,10 @@
 //! Creates the task table and decodes its rows.
 
 use super::hold;
-use crate::store::table::{self, Reader, text};
-use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
+use crate::store::table::{self, text};
+use crate::store::{Cells, Dialect, Reader, Sql, SqlStore, StoreError, Whereabouts};
 use quokka_core::tasks::{Cause, Firing, JOBS, NewTask, TASK_NAME_MAX, TaskKey, Wanted};
-use quokka_core::{CommandName, EntityId, EntityKey, EntityType, Json, Version};
+use quokka_core::{CommandName, EntityKey, EntityType, Json, Version};
 use sea_query::Value;
 use std::collections::HashSet;
 
@@ -118,7 +118,7 @@ impl Row {
             origin: cells.number::<i64>("origin")?.cast_unsigned(),
             webhook_id: cells.optional("webhook_id")?,
             options: Json::trusted(cells.text("options")?),
-            answer: cells.optional::<String>("answer")?.map(Json::trusted),
+            answer: cells.document("answer")?,
             now: cells.number("now")?,
         })
     }
@@ -127,7 +127,7 @@ impl Row {
 pub(super) fn read_key(cells: &mut Reader) -> Result<TaskKey, StoreError> {
     let entity = EntityKey {
         entity_type: EntityType::trusted(&cells.text("entity_type")?),
-        entity_id: EntityId::trusted(&cells.text("entity_id")?),
+        entity_id: cells.entity_id()?,
     };
     Ok(TaskKey { entity, name: CommandName::trusted(&cells.text("name")?) })
 }

@@ -13,11 +13,11 @@
 use super::append_all::{fence_of, guards_of, inserts};
 use super::{guards, tasks};
 use crate::store::error::AppendError;
+use crate::store::error::vitess::{commit_error, insert_error, transaction_error};
 use crate::store::mysql::database_shard::DatabaseShard;
 use crate::store::mysql::failures::append_error_by;
 use crate::store::mysql::pool::{Failure, LockWait, Pool};
 use crate::store::mysql::statement::{self, FenceCheck, Statement};
-use crate::store::vitess_error::{commit_error, insert_error, transaction_error};
 use quokka_core::tasks::Effects;
 use quokka_core::{Event, Guards, LogIdentity, Partition, ShardCount, Unchanged};
 

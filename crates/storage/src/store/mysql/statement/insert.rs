@@ -1,9 +1,10 @@
 //! The statements that append events.
 
 use super::text::{Statement, table};
+use crate::store::events::outcome_column;
 use crate::store::mysql::database_shard::DatabaseShard;
 use quokka_core::{
-    CommandId, EntityId, EntityType, Event, EventOutcome, Head, Json, Partition, Version, erased_id,
+    CommandId, EntityId, EntityType, Event, Head, Json, Partition, Version, erased_id,
 };
 
 /// The approximate size of the check for the preceding event, without caller-chosen ids.
@@ -343,7 +344,7 @@ fn row(statement: &mut Statement, event: &Event, optional: usize) {
     statement.sql(",").text(event.entity_id.as_str()).sql(",");
     statement.number(event.version).sql(",");
     statement.text(event.command_id.as_str()).sql(",").text(event.command.as_str()).sql(",");
-    statement.text(outcome(event.outcome)).sql(",").text(&event.handler_version.0).sql(",");
+    statement.text(outcome_column(event.outcome)).sql(",").text(&event.handler_version.0).sql(",");
     statement.text_or_null(request).sql(",").text(event.response.as_str()).sql(",");
     statement.text_or_null(event.state_column().map(Json::as_str)).sql(",");
     statement.sql(itoa::Buffer::new().format(event.handled_at)).sql(",");
@@ -355,13 +356,5 @@ fn row(statement: &mut Statement, event: &Event, optional: usize) {
             Some(Value::Number(number)) => statement.sql(",").number(number),
             None => statement.sql(NULL),
         };
-    }
-}
-
-/// How an outcome is stored.
-fn outcome(outcome: EventOutcome) -> &'static str {
-    match outcome {
-        EventOutcome::Accepted => "accepted",
-        EventOutcome::Rejected => "rejected",
     }
 }

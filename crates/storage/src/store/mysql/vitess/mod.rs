@@ -15,7 +15,7 @@
 //! - Every write is a transaction (`append::cross_shard` says why).
 //! - A transaction that fails halfway stays open until its connection closes. A frozen process can
 //!   therefore hold locks until Vitess ends the transaction.
-//! - Errors say less about the outcome (`store::vitess_error`).
+//! - Errors say less about the outcome (`store::error::vitess`).
 
 mod fence;
 mod open;

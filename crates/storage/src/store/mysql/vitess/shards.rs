@@ -182,7 +182,7 @@ fn layout(
 pub(super) async fn read(gateway: &Pool) -> Result<Vec<DatabaseShard>, StoreError> {
     let mut lines = Vec::new();
     for row in gateway.query(b"SHOW VITESS_SHARDS").await.map_err(setup_error)? {
-        lines.push(Cells::new(row).text("shard")?.to_string());
+        lines.push(Cells::new(row).text("shard")?);
     }
     of_keyspace(&gateway.address().database, &lines).map_err(StoreError::Unavailable)
 }

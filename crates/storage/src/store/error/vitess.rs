@@ -6,7 +6,7 @@
 //! for. So outside of a transaction, an error is definite only if the first attempt would have had
 //! it too.
 
-use super::error::{AppendError, mysql_append_error};
+use super::{AppendError, mysql_append_error};
 use mysql_async::{Error, ServerError};
 
 const DUPLICATE_KEY: u16 = 1062;
@@ -29,7 +29,7 @@ fn of_tablet(error: &Error) -> Option<&str> {
 
 /// Extracts the error of the MySQL server behind the tablet. Ignores the statement quoted after it,
 /// whose documents may look like errors.
-pub(super) fn of_mysql(error: &Error) -> Option<ServerError> {
+pub(crate) fn of_mysql(error: &Error) -> Option<ServerError> {
     let (text, _statement) = of_tablet(error)?.split_once(": Sql: \"")?;
     let (message, numbers) = text.split_once("(errno ")?;
     let (code, state) = numbers.split_once(") (sqlstate ")?;
@@ -57,7 +57,7 @@ fn describe(error: &Error) -> String {
 }
 
 /// Classifies the failure of an autocommit INSERT.
-pub(super) fn insert_error(error: &Error) -> AppendError {
+pub(crate) fn insert_error(error: &Error) -> AppendError {
     let Some(of_mysql) = of_mysql(error) else { return AppendError::Unknown(describe(error)) };
     let code = of_mysql.code;
     match as_on_mysql(of_mysql) {
@@ -68,7 +68,7 @@ pub(super) fn insert_error(error: &Error) -> AppendError {
 }
 
 /// Classifies the failure of a transaction before its COMMIT, which vtgate then does not run.
-pub(super) fn transaction_error(error: &Error) -> AppendError {
+pub(crate) fn transaction_error(error: &Error) -> AppendError {
     match of_mysql(error).map(as_on_mysql) {
         None | Some(AppendError::Unknown(_)) => AppendError::Unavailable(describe(error)),
         Some(meaning) => meaning,
@@ -76,7 +76,7 @@ pub(super) fn transaction_error(error: &Error) -> AppendError {
 }
 
 /// Classifies the failure of a COMMIT.
-pub(super) fn commit_error(error: &Error) -> AppendError {
+pub(crate) fn commit_error(error: &Error) -> AppendError {
     match of_tablet(error).and_then(|text| text.strip_prefix(NO_TWO_PHASES)) {
         Some(reason) => AppendError::Unavailable(format!(
             "bundles and unique values over several database shards need two-phase commit: {}",
