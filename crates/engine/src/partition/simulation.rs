@@ -15,7 +15,7 @@ use quokka_core::{
 use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
 use quokka_platform::task;
 use quokka_storage::store::EventStore;
-use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
+use quokka_storage::store::memory::{Fault, Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -551,7 +551,7 @@ async fn two_owners_both_get_their_commands_through() {
 #[tokio::test(start_paused = true)]
 async fn a_command_that_only_ran_ahead_has_no_effect() {
     for is_fresh_id in [true, false] {
-        let node = node(&MemoryStore::simulated(1, 1, Faults { lost_before: 1000, ..NO_FAULTS }));
+        let node = node(&MemoryStore::simulated(1, 1, &[(Fault::LostBefore, 1000)]));
         let sent =
             node.submit(&account(), command("a", "1", "add 1"), WhenFull::Refuse).await.unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;

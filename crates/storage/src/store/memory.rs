@@ -8,7 +8,7 @@
 mod faults;
 mod tables;
 
-pub use faults::{Faults, MANY_FAULTS, NO_FAULTS};
+pub use faults::{Fault, Faults, MANY_FAULTS, NO_FAULTS};
 
 use super::{
     AppendError, Cells, Content, Dialect, End, EventStore, Heads, KeptState, Lease, LeaseStore,
@@ -143,6 +143,12 @@ impl MemoryStore {
         self.rng.as_ref().map_or(range.start, |rng| rng.lock().random_range(range))
     }
 
+    /// Makes reads fail for less than this many milliseconds.
+    fn go_away(&self, millis_max: u32) {
+        let time = Duration::from_millis(self.draw(0..millis_max).into());
+        *self.away_until.lock() = Some(Instant::now() + time);
+    }
+
     async fn pause(&self) {
         if self.rng.is_some() {
             let end = Instant::now() + Duration::from_millis(self.draw(0..4).into());
@@ -189,8 +195,7 @@ impl MemoryStore {
         let durable = tables.durable;
         tables.truncate(durable);
         self.crashes.fetch_add(1, Ordering::Relaxed);
-        *self.away_until.lock() =
-            Some(Instant::now() + Duration::from_millis(self.draw(0..20).into()));
+        self.go_away(20);
     }
 
     /// Fails over to a server that lacks the newest `lacks` events, even if they were durable. If
@@ -208,8 +213,7 @@ impl MemoryStore {
         tables.durable = tables.durable.min(rest);
         if breaks {
             self.crashes.fetch_add(1, Ordering::Relaxed);
-            *self.away_until.lock() =
-                Some(Instant::now() + Duration::from_millis(self.draw(0..20).into()));
+            self.go_away(20);
         }
     }
 
@@ -254,32 +258,15 @@ impl MemoryStore {
         if !takes.is_zero() {
             tokio::time::sleep(takes).await;
         }
-        let Faults {
-            interrupted,
-            unavailable,
-            lost_before,
-            lost_after,
-            lands_late,
-            lost_and_away,
-            crashed,
-        } = self.faults;
-        let fate = self.draw(0..1000);
-        let bounds =
-            [interrupted, unavailable, lost_before, lost_after, lands_late, lost_and_away, crashed]
-                .into_iter()
-                .scan(0, |sum, share| {
-                    *sum += share;
-                    Some(*sum)
-                });
-        match bounds.into_iter().position(|bound| fate < bound) {
-            Some(0) => Err(AppendError::Interrupted("deadlock".into())),
-            Some(1) => Err(AppendError::Unavailable("read-only".into())),
-            Some(2) => Err(AppendError::Unknown("lost before".into())),
-            Some(3) => {
+        match faults::fault_at(self.faults, self.draw(0..1000)) {
+            Some(Fault::Interrupted) => Err(AppendError::Interrupted("deadlock".into())),
+            Some(Fault::Unavailable) => Err(AppendError::Unavailable("read-only".into())),
+            Some(Fault::LostBefore) => Err(AppendError::Unknown("lost before".into())),
+            Some(Fault::LostAfter) => {
                 let _ = self.tables().insert_all(appends);
                 Err(AppendError::Unknown("lost after".into()))
             }
-            Some(4) => {
+            Some(Fault::LandsLate) => {
                 let (this, appends, wait) =
                     (self.this.clone(), appends.to_vec(), u64::from(self.draw(0..300)));
                 task::spawn(async move {
@@ -288,20 +275,19 @@ impl MemoryStore {
                 });
                 Err(AppendError::Unknown("lands late".into()))
             }
-            Some(5) => {
+            Some(Fault::LostAndAway) => {
                 let _ = self.tables().insert_all(appends);
-                *self.away_until.lock() =
-                    Some(Instant::now() + Duration::from_millis(self.draw(0..1000).into()));
+                self.go_away(1000);
                 Err(AppendError::Unknown("lost after, and away".into()))
             }
-            Some(6) => {
+            Some(Fault::Crashed) => {
                 let _ = self.tables().insert_all(appends);
                 // Others see the rows and may build on them.
                 self.pause().await;
                 self.crash();
                 Err(AppendError::Unknown("crashed".into()))
             }
-            _ => {
+            None => {
                 if self.may_repeat_appends() {
                     self.tables().insert_all(appends)?;
                 }
@@ -310,6 +296,11 @@ impl MemoryStore {
             }
         }
     }
+}
+
+/// Takes one of the faults that are left, if there is any.
+fn count_down(left: &AtomicUsize) -> bool {
+    left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
 }
 
 /// Applies the size limit of a read, which a single key may exceed.
@@ -349,12 +340,7 @@ impl EventStore for MemoryStore {
     }
 
     async fn head(&self, partition: &Partition) -> Result<u64, StoreError> {
-        let tables = self.read_tables().await?;
-        Ok(tables
-            .positions
-            .range((partition.clone(), 0)..=(partition.clone(), u64::MAX))
-            .next_back()
-            .map_or(0, |((_, event_id), _)| *event_id))
+        Ok(self.read_tables().await?.head(partition))
     }
 
     async fn append(&self, partition: &Partition, events: &[Event]) -> Result<(), AppendError> {
@@ -362,11 +348,7 @@ impl EventStore for MemoryStore {
     }
 
     async fn append_all(&self, appends: &[(Partition, Vec<Event>)]) -> Result<(), AppendError> {
-        if self
-            .rivals
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
-            .is_ok()
-        {
+        if count_down(&self.rivals) {
             self.insert_rival(&appends[0].0, appends[0].1[0].event_id);
         }
         self.append_rows(appends).await
@@ -540,28 +522,16 @@ impl EventStore for MemoryStore {
                 .filter(|(partition, _)| entity_types.contains(&partition.entity_type))
                 .cloned(),
         );
-        Ok(Heads {
-            partitions: heads.into_iter().collect(),
-            log: Some(LogNow { restored: tables.restored, ..LogNow::default() }),
-        })
+        Ok(Heads { partitions: heads.into_iter().collect(), log: Some(tables.log_now()) })
     }
 
     async fn ends(&self, wanted: &[(Partition, u64)]) -> Result<(Vec<End>, LogNow), StoreError> {
         let tables = self.read_tables().await?;
-        let end = |(partition, known): &(Partition, u64)| {
-            let newest = tables
-                .positions
-                .range((partition.clone(), 0)..=(partition.clone(), u64::MAX))
-                .next_back();
-            End {
-                newest: newest.and_then(|((_, event_id), _)| tables.at(partition, *event_id)),
-                known: tables.at(partition, *known),
-            }
+        let end = |(partition, known): &(Partition, u64)| End {
+            newest: tables.at(partition, tables.head(partition)),
+            known: tables.at(partition, *known),
         };
-        Ok((
-            wanted.iter().map(end).collect(),
-            LogNow { restored: tables.restored, ..LogNow::default() },
-        ))
+        Ok((wanted.iter().map(end).collect(), tables.log_now()))
     }
 
     async fn raise_restored(&self, expected: u64, next: u64) -> Result<u64, StoreError> {
@@ -592,11 +562,7 @@ impl EventStore for MemoryStore {
 
     async fn barrier(&self) -> Result<(), StoreError> {
         self.barriers.fetch_add(1, Ordering::Relaxed);
-        if self
-            .barriers_crash
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
-            .is_ok()
-        {
+        if count_down(&self.barriers_crash) {
             let mut tables = self.tables();
             let count = tables.rows.len();
             tables.truncate(count - 1);

@@ -7,7 +7,7 @@ use crate::partition::simulation::{
 use crate::partition::{Command, Partitions, Pending, WhenFull};
 use futures_util::future::join_all;
 use quokka_core::Event;
-use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
+use quokka_storage::store::memory::{Fault, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::sync::atomic::Ordering;
@@ -99,7 +99,7 @@ const TOO_EARLY: [(&str, &str, &str); 2] = [("new", "1", "top_up 1"), ("new", "2
 #[tokio::test(start_paused = true)]
 async fn a_failure_stands_if_the_append_of_its_batch_conflicts_with_itself() {
     for seed in 0..20 {
-        let store = MemoryStore::simulated(seed, 1, Faults { lost_after: 400, ..NO_FAULTS });
+        let store = MemoryStore::simulated(seed, 1, &[(Fault::LostAfter, 400)]);
         let results = run_batch(&node(&store), &TOO_EARLY).await;
         assert_eq!(results, ["EntityNotFound", "v1 5 First"], "seed {seed}");
     }

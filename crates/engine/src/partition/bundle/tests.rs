@@ -16,7 +16,7 @@ use quokka_core::{
 };
 use quokka_handler::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran};
 use quokka_platform::task;
-use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
+use quokka_storage::store::memory::{Fault, MANY_FAULTS, MemoryStore, NO_FAULTS};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, HashSet};
@@ -294,7 +294,7 @@ async fn a_bundle_in_flight_is_never_reported_as_failed() {
 #[tokio::test(start_paused = true)]
 async fn the_database_error_is_reported_whenever_the_deadline_passes() {
     for limit_ms in (1_000..1_400).step_by(25) {
-        let store = MemoryStore::simulated(12, 1, Faults { unavailable: 1000, ..NO_FAULTS });
+        let store = MemoryStore::simulated(12, 1, &[(Fault::Unavailable, 1000)]);
         let node = node_with(&store, Slow::set(&Arc::default()), |options| {
             options.bundle_timeout = Duration::from_millis(limit_ms)
         });
@@ -478,10 +478,9 @@ async fn bundles_record_their_commits_and_conflicts() {
     assert_eq!(value(&metrics, "quokka_commit_seconds_count"), 1);
     assert_eq!(value(&metrics, r#"quokka_conflicts_total{reason="position"}"#), 2);
 
-    for (faults, reason) in [
-        (Faults { lost_before: 1000, ..NO_FAULTS }, "unknown"),
-        (Faults { interrupted: 1000, ..NO_FAULTS }, "interrupted"),
-    ] {
+    for (faults, reason) in
+        [(&[(Fault::LostBefore, 1000)], "unknown"), (&[(Fault::Interrupted, 1000)], "interrupted")]
+    {
         let metrics = metrics_after_bundle(MemoryStore::simulated(12, 1, faults)).await;
         assert_eq!(value(&metrics, "quokka_commit_seconds_count"), 0);
         assert!(value(&metrics, &format!("quokka_conflicts_total{{reason={reason:?}}}")) > 0);

@@ -1,41 +1,47 @@
 //! How often the simulated database fails.
 
-/// The rate of each kind of failure, per thousand appends.
-#[derive(Debug, Clone, Copy)]
-pub struct Faults {
+/// A way in which an append fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
     /// A deadlock. The append does not commit.
-    pub interrupted: u32,
+    Interrupted,
     /// The database is read-only. The append does not commit.
-    pub unavailable: u32,
+    Unavailable,
     /// The outcome is unknown, and the append does not commit.
-    pub lost_before: u32,
+    LostBefore,
     /// The outcome is unknown, and the append commits.
-    pub lost_after: u32,
+    LostAfter,
     /// The outcome is unknown, and the append commits later.
-    pub lands_late: u32,
+    LandsLate,
     /// The outcome is unknown, the append commits, and reads then fail for a while.
-    pub lost_and_away: u32,
+    LostAndAway,
     /// The database crashes right after the append, and is back a moment later.
-    pub crashed: u32,
+    Crashed,
 }
 
+/// The rate of each fault, per thousand appends.
+pub type Faults = &'static [(Fault, u32)];
+
 /// A database that never fails.
-pub const NO_FAULTS: Faults = Faults {
-    interrupted: 0,
-    unavailable: 0,
-    lost_before: 0,
-    lost_after: 0,
-    lands_late: 0,
-    lost_and_away: 0,
-    crashed: 0,
-};
-/// A database that fails often.
-pub const MANY_FAULTS: Faults = Faults {
-    interrupted: 50,
-    unavailable: 30,
-    lost_before: 60,
-    lost_after: 60,
-    lands_late: 60,
-    lost_and_away: 30,
-    crashed: 60,
-};
+pub const NO_FAULTS: Faults = &[];
+
+/// A database that fails often. Crashes come last.
+pub const MANY_FAULTS: Faults = &[
+    (Fault::Interrupted, 50),
+    (Fault::Unavailable, 30),
+    (Fault::LostBefore, 60),
+    (Fault::LostAfter, 60),
+    (Fault::LandsLate, 60),
+    (Fault::LostAndAway, 30),
+    (Fault::Crashed, 60),
+];
+
+/// The fault of an append that has drawn this number below 1,000.
+pub(super) fn fault_at(faults: Faults, drawn: u32) -> Option<Fault> {
+    let mut bound = 0;
+    let found = faults.iter().find(|(_, rate)| {
+        bound += rate;
+        drawn < bound
+    });
+    found.map(|(fault, _)| *fault)
+}

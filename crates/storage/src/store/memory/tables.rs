@@ -1,6 +1,6 @@
 //! The tables of the in-memory store.
 
-use crate::store::{AppendError, Lease};
+use crate::store::{AppendError, Lease, LogNow};
 use quokka_core::tasks::{Effects, PendingTasks};
 use quokka_core::{
     CommandId, EntityId, EntityType, Event, Head, Needs, Partition, StoredEvent, Version,
@@ -128,6 +128,15 @@ impl Tables {
             ));
             self.positions.remove(&(partition, event.event_id));
         }
+    }
+
+    pub(super) fn head(&self, partition: &Partition) -> u64 {
+        let mut ids = self.positions.range((partition.clone(), 0)..=(partition.clone(), u64::MAX));
+        ids.next_back().map_or(0, |((_, event_id), _)| *event_id)
+    }
+
+    pub(super) fn log_now(&self) -> LogNow {
+        LogNow { restored: self.restored, ..LogNow::default() }
     }
 
     /// The event with this id.

@@ -9,7 +9,7 @@ use crate::partition::{
 use futures_util::future::join_all;
 use quokka_core::{EntityId, StoredEvent};
 use quokka_platform::task;
-use quokka_storage::store::memory::{Faults, MANY_FAULTS, MemoryStore, NO_FAULTS};
+use quokka_storage::store::memory::{MANY_FAULTS, MemoryStore, NO_FAULTS};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, HashMap};
@@ -262,7 +262,7 @@ async fn rejections_are_linearizable() {
         let store = MemoryStore::simulated(
             seed,
             1 + (seed % 3) as u16,
-            Faults { crashed: 0, ..MANY_FAULTS },
+            &MANY_FAULTS[..MANY_FAULTS.len() - 1],
         );
         let nodes = Arc::new([
             node_with(&store, Slow::with(&Arc::default(), Duration::ZERO), |_| {}),
