@@ -287,12 +287,8 @@ impl Builder {
             if is_paused {
                 updater.save().await?;
             }
-            let throttle = self.views.0.parts.partitions.log().throttle(Background::ViewBuild);
             let count = if is_paused { 0 } else { self.step(&mut updater, &mut pace).await? };
             self.report(&updater, is_paused);
-            if updater.is_seeding() {
-                throttle.pause().await;
-            }
             let (events, age) = updater.lag();
             let status = *self.status.borrow();
             if status == GenerationStatus::Old {
@@ -326,16 +322,24 @@ impl Builder {
     /// Commands wait for a sync view, so it takes no turn.
     async fn step(&self, updater: &mut Updater, pace: &mut Pace) -> Result<usize, Stopped> {
         let events = if self.generation.definition.sync { 0 } else { updater.lag().0 };
-        if events == 0 {
-            return updater.step().await;
-        }
         let is_index = documents::type_of(self.view.as_str()).is_some()
             && *self.status.borrow() == GenerationStatus::Current;
-        if is_index && !updater.is_seeding() && !self.journal.has_readers() {
+        if events > 0 && is_index && !updater.is_seeding() && !self.journal.has_readers() {
             pace.wait(events, &self.awaited).await;
         }
-        let (_turn, began) = (self.views.0.turns.take(&self.awaited).await, Instant::now());
-        updater.step().await.inspect(|count| pace.note(began, *count))
+        let turn = if events > 0 { self.views.0.turns.take(&self.awaited).await } else { None };
+        // Waiting for a turn is no work, so it must not lengthen the pause.
+        let throttle = self.views.0.parts.partitions.log().throttle(Background::ViewBuild);
+        let began = Instant::now();
+        let count = updater.step().await?;
+        drop(turn);
+        if events > 0 {
+            pace.note(began, count);
+        }
+        if updater.is_seeding() {
+            throttle.pause().await;
+        }
+        Ok(count)
     }
 
     fn report(&self, updater: &Updater, is_paused: bool) {
