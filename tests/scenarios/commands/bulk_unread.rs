@@ -24,16 +24,13 @@ const STALL: Duration = Duration::from_secs(2);
 const HANG: Duration = Duration::from_secs(300);
 
 /// Sends a whole file before reading the response, as most HTTP libraries do.
+///
+/// It must not set `SO_RCVBUF`. A fixed buffer drops small segments while the client stalls, and
+/// their retransmission then backs off for longer than the idle timeout.
 const PYTHON: &str = r#"
-import http.client, socket, sys
+import http.client, sys
 body, headers = open(sys.argv[2], "rb").read(), {"Content-Type": "application/x-ndjson"}
 connection = http.client.HTTPConnection(sys.argv[1], timeout=300)
-# Set before connecting, so that the window matches the buffer. If a segment is dropped during the
-# stall, its retransmission backs off for about as long as the stall, which is the idle timeout.
-connection.sock = socket.socket()
-connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
-connection.sock.settimeout(connection.timeout)
-connection.sock.connect((connection.host, connection.port))
 if sys.argv[3:] == ["chunked"]:
     headers["Transfer-Encoding"] = "chunked"
     parts = (body[at:at + 65536] for at in range(0, len(body), 65536))
