@@ -35,6 +35,23 @@ pub async fn run(
     Ok(outcomes.into_iter().map(read).collect())
 }
 
+/// Migrates the states of these events in memory, to schema version `shape`. A state whose
+/// migration fails stays as it is.
+pub async fn migrate(
+    handlers: &dyn Handlers,
+    shape: u32,
+    events: Vec<&mut Event>,
+) -> Result<(), HandlersUnavailable> {
+    let stored = Vec::from_iter(events.iter().map(|event| &**event));
+    let made = run(handlers, SystemCommand::Show, shape, &stored).await?;
+    for (event, made) in events.into_iter().zip(made) {
+        if let Ok(made) = made {
+            (event.state, event.shape) = (Some(made.state), shape);
+        }
+    }
+    Ok(())
+}
+
 /// Returns when the state of each event expires, or an error message.
 pub async fn expiry_times(
     handlers: &dyn Handlers,

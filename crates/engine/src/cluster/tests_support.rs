@@ -309,7 +309,6 @@ impl Session {
     }
 
     pub(super) async fn respond(&mut self, request: &CommandRequest, result: CommandResult) {
-        let result = result.map(|(response, replay)| (Arc::unwrap_or_clone(response), replay));
         self.say(&FromOwner::Answer { number: request.number, result }).await;
     }
 
@@ -318,9 +317,6 @@ impl Session {
         request: &BundleRequest,
         result: BundleResult,
     ) {
-        let result = result.map(|(responses, replay)| {
-            (responses.into_iter().map(Arc::unwrap_or_clone).collect(), replay)
-        });
         self.say(&FromOwner::BundleAnswer { number: request.number, result }).await;
     }
 

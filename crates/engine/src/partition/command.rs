@@ -31,6 +31,17 @@ pub struct Command {
 }
 
 impl Command {
+    /// A command without a precondition or a caller, of which an earlier attempt may exist.
+    pub(crate) fn new(
+        entity_id: EntityId,
+        command_id: CommandId,
+        name: CommandName,
+        request: Json,
+    ) -> Command {
+        let (precondition, caller) = (None, None);
+        Command { entity_id, command_id, is_fresh_id: false, name, request, precondition, caller }
+    }
+
     /// Builds the response of a read-only command that read this version.
     pub(super) fn unrecorded(
         &self,

@@ -50,6 +50,7 @@ pub use command::{
 pub use handlers::keeps;
 pub(crate) use handlers::{is_active, matches_rules};
 pub use partitions::Partitions;
+pub(crate) use queue::LookupResult;
 pub use queue::{HeldUntilResponse, Pending};
 pub use sentinels::TASK_IS_GONE;
 pub(crate) use sentinels::{Condition, FiringError};

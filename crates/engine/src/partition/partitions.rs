@@ -4,10 +4,11 @@
 use super::alarms::Alarms;
 use super::bundle::{BundleContext, Gathering};
 use super::cached_reads::CachedDocument;
+use super::cause::Overload;
 use super::command::{BundleResult, Bundled, Command, CommandError, WhenFull};
 use super::handlers::is_active;
 use super::in_flight::UnderWay;
-use super::queue::{self, Envelope, HeldUntilResponse, Pending, Request};
+use super::queue::{self, Envelope, HeldUntilResponse, LookupResult, Pending, Request};
 use super::registry::{Queue, Registry};
 use super::shared::{Options, STATES_BYTES_MAX, Shared};
 use super::state::cache::Caches;
@@ -16,8 +17,7 @@ use super::telemetry::trace::{Sampled, Trace};
 use crate::failures::Failures;
 use quokka_core::transaction::Limits;
 use quokka_core::{
-    CommandId, CommandName, CommandResponse, EntityId, EntityKey, EntityType, Head, Json, ShardId,
-    StoredEvent,
+    CommandId, CommandName, EntityId, EntityKey, EntityType, Head, Json, ShardId, StoredEvent,
 };
 use quokka_handler::job_filter::CompileFilter;
 use quokka_handler::{HandlerSet, Handlers};
@@ -181,15 +181,11 @@ impl Partitions {
             return self.try_submit_traced(entity_type, command, timeout, kept, sampled);
         }
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
-        let (mut envelope, pending) = queue::command(
-            command,
-            Instant::now() + timeout,
-            queue.waits_for_storage.clone(),
-            kept,
-        );
+        let (deadline, waits) = (Instant::now() + timeout, queue.waits_for_storage.clone());
+        let (mut envelope, pending) = queue::command(command, deadline, waits, kept);
         let permit = tokio::time::timeout(timeout, queue.requests.reserve())
             .await
-            .map_err(|_| CommandError::Overloaded { retry_after: queue::RETRY_AFTER })?;
+            .map_err(|_| Overload::QueueFull.error())?;
         self.trace(&mut envelope, entity_type, sampled);
         self.enter(&queue, permit, Request::Command(envelope))?;
         Ok(pending)
@@ -226,15 +222,11 @@ impl Partitions {
                 .map(|()| pending);
         }
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
-        let (mut envelope, pending) = queue::command(
-            command,
-            Instant::now() + timeout,
-            queue.waits_for_storage.clone(),
-            kept,
-        );
+        let (deadline, waits) = (Instant::now() + timeout, queue.waits_for_storage.clone());
+        let (mut envelope, pending) = queue::command(command, deadline, waits, kept);
         let permit = match queue.requests.try_reserve() {
             Err(mpsc::error::TrySendError::Full(())) => {
-                return Err(CommandError::Overloaded { retry_after: queue::RETRY_AFTER });
+                return Err(Overload::QueueFull.error());
             }
             permit => permit.map_err(|_| mpsc::error::SendError(())),
         };
@@ -364,12 +356,18 @@ impl Partitions {
 
     /// Looks up a command's recorded response, after all commands already queued on this node.
     /// Returns `None` if the command was never recorded.
-    pub async fn look_up(
+    pub async fn look_up(&self, entity: &EntityKey, command_id: &CommandId) -> LookupResult {
+        self.look_up_until(entity, command_id, Instant::now() + self.timeout()).await
+    }
+
+    /// Like [`Partitions::look_up`], but gives up at `deadline` if that is sooner.
+    pub(crate) async fn look_up_until(
         &self,
         entity: &EntityKey,
         command_id: &CommandId,
-    ) -> Result<Option<Arc<CommandResponse>>, CommandError> {
-        let timeout = self.0.shared.options.timeout;
+        deadline: Instant,
+    ) -> LookupResult {
+        let timeout = self.timeout().min(deadline.saturating_duration_since(Instant::now()));
         let queue = self.queue(&entity.entity_type, &entity.entity_id)?;
         let (request, found) = queue::look_up(entity.entity_id.clone(), command_id.clone());
         let query = async {

@@ -14,12 +14,8 @@ use quokka_core::tasks::Firing;
 use quokka_core::{CommandId, CommandResponse, EntityId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
-use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
-
-/// The retry delay suggested to a caller that finds the queue full.
-pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A guard that is dropped when the command completes or is abandoned, even if the response has not
 /// been read yet.
@@ -44,7 +40,7 @@ pub(super) struct LookUp {
 }
 
 /// The result of a lookup.
-pub(super) type LookupResult = Result<Option<Arc<CommandResponse>>, CommandError>;
+pub(crate) type LookupResult = Result<Option<Arc<CommandResponse>>, CommandError>;
 
 /// What both ends of a command share.
 struct Ticket {
@@ -53,6 +49,11 @@ struct Ticket {
 }
 
 impl Ticket {
+    /// Moves a queued command to this stage. Returns `false` if the other end was first.
+    fn leave_queue(&self, stage: u8) -> bool {
+        self.stage.compare_exchange(QUEUED, stage, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    }
+
     fn release_held(&self) {
         let kept = self.kept.lock().take();
         drop(kept);
@@ -79,10 +80,7 @@ pub(super) struct Envelope {
 impl Envelope {
     /// Claims the command. Returns `false` if its caller has abandoned it; it must then be dropped.
     pub(super) fn claim(&self) -> bool {
-        self.ticket
-            .stage
-            .compare_exchange(QUEUED, CLAIMED, Ordering::AcqRel, Ordering::Acquire)
-            .is_ok()
+        self.ticket.leave_queue(CLAIMED)
     }
 
     /// Returns whether the caller stopped waiting before the command was claimed.
@@ -184,22 +182,17 @@ impl Pending {
             Ok(Ok(result)) => result,
             // The worker panicked while it held the command, or the process is ending.
             Ok(Err(_)) => Err(CommandError::OutcomeUnknown),
-            Err(_) if self.abandon() => Err(self.waits_for_storage.reason(self.is_fresh_id)),
+            Err(_) if self.ticket.leave_queue(ABANDONED) => {
+                Err(self.waits_for_storage.reason(self.is_fresh_id))
+            }
             Err(_) => self.response.try_recv().unwrap_or(Err(CommandError::OutcomeUnknown)),
         }
-    }
-
-    fn abandon(&self) -> bool {
-        self.ticket
-            .stage
-            .compare_exchange(QUEUED, ABANDONED, Ordering::AcqRel, Ordering::Acquire)
-            .is_ok()
     }
 }
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        self.abandon();
+        self.ticket.leave_queue(ABANDONED);
         self.ticket.release_held();
     }
 }

@@ -4,10 +4,11 @@
 //! idempotent, so any node may send it any number of times. One node scans a type in id order and
 //! records its progress, so that another node can resume.
 
-use super::stored::{PAGE, Stored, run};
+use super::stored::{PAGE, Stored};
 use crate::cluster::{Cluster, RequestSender};
 use crate::partition::{Command, CommandError, Partitions, WhenFull};
 use quokka_core::{EntityId, EntityType, EventOutcome, Failure, Json, StoredEvent, SystemCommand};
+use quokka_handler::system_commands;
 use quokka_platform::task::BoxFuture;
 use quokka_storage::log::Background;
 use quokka_storage::store::code::rules::{self, Progress, Rules};
@@ -89,16 +90,11 @@ impl Migrator {
         drop(found);
         let _ = timeout(READ_WAIT_MAX, self.migrate(entity_type, shape, &behind)).await;
         let mut found = self.partitions().read_and_cache(entity_type, ids, bytes_max).await?;
-        let left: Vec<_> = found.iter_mut().flatten().filter(|stored| is_behind(stored)).collect();
-        let events: Vec<_> = left.iter().map(|stored| stored.event.clone()).collect();
-        for (stored, made) in
-            left.into_iter().zip(run(&*handlers, SystemCommand::Show, &events).await?)
-        {
-            if let Ok(made) = made {
-                (stored.event.state, stored.event.shape) = (Some(made.state), shape);
-            }
-        }
-        Ok(found)
+        let left = found.iter_mut().flatten().filter(|stored| is_behind(stored));
+        let migrated =
+            system_commands::migrate(&*handlers, shape, left.map(|it| &mut it.event).collect())
+                .await;
+        migrated.map(|()| found).map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 
     /// Migrates documents. Returns how many exist, and how many of those failed to migrate.
@@ -110,16 +106,11 @@ impl Migrator {
     ) -> Result<(u64, u64), CommandError> {
         let mut sent = Vec::with_capacity(ids.len());
         for id in ids {
-            let command = Command {
-                entity_id: id.clone(),
-                command_id: SystemCommand::command_id(shape),
-                // The document's schema version already reveals an earlier attempt.
-                is_fresh_id: true,
-                name: SystemCommand::Reshape.name(),
-                request: Json::null(),
-                precondition: None,
-                caller: None,
-            };
+            let (command_id, name) =
+                (SystemCommand::command_id(shape), SystemCommand::Reshape.name());
+            let mut command = Command::new(id.clone(), command_id, name, Json::null());
+            // The document's schema version already reveals an earlier attempt.
+            command.is_fresh_id = true;
             let sender = RequestSender::Client { trace_id: None };
             sent.push(
                 self.cluster.router().submit(entity_type, command, WhenFull::Wait, sender).await?,

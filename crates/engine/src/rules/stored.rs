@@ -122,13 +122,8 @@ pub(super) async fn run(
     system_command: SystemCommand,
     events: &[Event],
 ) -> Result<Vec<Result<Made, String>>, StoreError> {
-    let made = system_commands::run(
-        handlers,
-        system_command,
-        handlers.description().shape,
-        &events.iter().collect::<Vec<_>>(),
-    )
-    .await;
+    let (shape, events) = (handlers.description().shape, Vec::from_iter(events));
+    let made = system_commands::run(handlers, system_command, shape, &events).await;
     made.map_err(|error| StoreError::Unavailable(error.to_string()))
 }
 

@@ -119,15 +119,7 @@ impl Tasks {
         if entity_id.as_str().len() > most && !is_own {
             return Err(format!("ids of {entity_type} have at most {most} characters").into());
         }
-        let command = Command {
-            entity_id: entity_id.clone(),
-            command_id: firing.command_id(),
-            is_fresh_id: false,
-            name,
-            request,
-            precondition: None,
-            caller: None,
-        };
+        let command = Command::new(entity_id.clone(), firing.command_id(), name, request);
         let (router, sender) =
             (self.0.cluster.router(), RequestSender::Client { trace_id: traceparent });
         Ok(router.submit(entity_type, command, WhenFull::Refuse, sender).await?)

@@ -58,15 +58,10 @@ impl Tasks {
     ) -> Result<Option<Version>, CommandError> {
         for _ in 0..ATTEMPTS_MAX {
             let Some(row) = self.find(task).await? else { return Ok(None) };
-            let command = Command {
-                entity_id: task.entity.entity_id.clone(),
-                command_id: row.firing(Cause::Cancelled).command_id(),
-                is_fresh_id: false,
-                name: CommandName::trusted(CANCELLED),
-                request: Json::null(),
-                precondition: None,
-                caller: caller.cloned(),
-            };
+            let (id, name) =
+                (row.firing(Cause::Cancelled).command_id(), CommandName::trusted(CANCELLED));
+            let mut command = Command::new(task.entity.entity_id.clone(), id, name, Json::null());
+            command.caller = caller.cloned();
             let (router, entity_type) = (self.0.cluster.router(), &task.entity.entity_type);
             let sent = router.submit(entity_type, command, WhenFull::Refuse, sender).await?;
             match sent.answer().await.result.map_err(FiringError::decode) {

@@ -7,7 +7,7 @@ use super::wire::BundleRequest;
 use crate::partition::{
     BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, CommandError, Refusal, Sampled,
 };
-use quokka_core::{CommandResponse, NodeId, Replay};
+use quokka_core::NodeId;
 use quokka_platform::metrics::Fallback;
 use quokka_platform::task;
 use std::sync::Arc;
@@ -38,12 +38,7 @@ impl ForwardedBundle {
     }
 
     /// Passes the owner's result to the caller.
-    pub(super) fn complete(
-        self,
-        context: &Arc<LinkContext>,
-        owner: &NodeId,
-        result: Result<(Vec<CommandResponse>, Replay), BundleError>,
-    ) {
+    pub(super) fn complete(self, context: &Arc<LinkContext>, owner: &NodeId, result: BundleResult) {
         // The owner did not run it, and it may succeed locally.
         if let Err(
             BundleError::Whole(CommandError::ShuttingDown)
@@ -53,8 +48,6 @@ impl ForwardedBundle {
             return self.run_here(context, WasSent::No);
         }
         context.metrics.forwarded();
-        let result = result
-            .map(|(responses, replay)| (responses.into_iter().map(Arc::new).collect(), replay));
         let _ = self.reply.send(Handled { result, by: Some(owner.clone()) });
     }
 

@@ -5,9 +5,9 @@ use super::LinkContext;
 use super::bundle::ForwardedBundle;
 use super::outcome::{Handled, WasSent, certain_result};
 use super::wire::{CommandRequest, ToOwner, write};
-use crate::partition::{CommandError, HeldUntilResponse, Sampled};
+use crate::partition::{HeldUntilResponse, LookupResult, Sampled};
 use bytes::BytesMut;
-use quokka_core::{CommandId, CommandResponse, EntityKey, ShardCount, ShardId};
+use quokka_core::{CommandId, EntityKey, ShardCount, ShardId};
 use quokka_platform::metrics::Fallback;
 use quokka_platform::task;
 use std::sync::Arc;
@@ -17,9 +17,6 @@ use tokio::time::Instant;
 
 /// How long past a command's deadline its caller waits for the owner's response.
 pub(super) const RESPONSE_GRACE: Duration = Duration::from_millis(500);
-
-/// The recorded response of a command, or `None` if it was never recorded.
-pub(super) type LookUpResult = Result<Option<Arc<CommandResponse>>, CommandError>;
 
 /// A request sent through a session, with the channel for its response.
 pub(super) enum Forwarded {
@@ -33,7 +30,7 @@ pub(super) enum Forwarded {
         entity: EntityKey,
         command_id: CommandId,
         deadline: Instant,
-        reply: oneshot::Sender<LookUpResult>,
+        reply: oneshot::Sender<LookupResult>,
     },
     Bundle(Box<ForwardedBundle>),
 }
@@ -136,9 +133,8 @@ impl Forwarded {
             Forwarded::LookUp { entity, command_id, deadline, reply } => {
                 let partitions = context.partitions.clone();
                 task::spawn(async move {
-                    let look_up = partitions.look_up(&entity, &command_id);
-                    let found = tokio::time::timeout_at(deadline, look_up).await;
-                    let _ = reply.send(found.unwrap_or(Err(CommandError::OutcomeUnknown)));
+                    let _ =
+                        reply.send(partitions.look_up_until(&entity, &command_id, deadline).await);
                 });
             }
             Forwarded::Bundle(bundle) => bundle.run_here(context, was_sent),

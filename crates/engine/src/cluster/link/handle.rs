@@ -1,12 +1,12 @@
 //! The callers' handle to a session: forwards commands, lookups and bundles, and awaits responses.
 
 use super::bundle::ForwardedBundle;
-use super::forwarded::{Forwarded, LookUpResult, RESPONSE_GRACE};
+use super::forwarded::{Forwarded, RESPONSE_GRACE};
 use super::outcome::Handled;
 use super::wire::{BundleRequest, CommandRequest, have_callers};
 use crate::partition::{
     BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, Command, CommandError, HeldUntilResponse,
-    Overload, WhenFull,
+    LookupResult, Overload, WhenFull,
 };
 use quokka_core::{CommandId, EntityKey, EntityType};
 use std::time::Duration;
@@ -88,29 +88,23 @@ impl SessionHandle {
             command,
         };
         let forwarded = Forwarded::Command { request: Box::new(request), deadline, reply, kept };
-        let unsent = match when_full {
-            WhenFull::Refuse => match self.requests.try_send(forwarded) {
-                Ok(()) => None,
-                Err(TrySendError::Full(_)) => {
-                    return Err(Overload::QueueFull.error());
-                }
-                Err(TrySendError::Closed(unsent)) => Some(unsent),
-            },
-            WhenFull::Wait => match self.requests.send_timeout(forwarded, timeout).await {
-                Ok(()) => None,
-                Err(SendTimeoutError::Timeout(_)) => {
-                    return Err(Overload::QueueFull.error());
-                }
-                Err(SendTimeoutError::Closed(unsent)) => Some(unsent),
-            },
+        let sent = match when_full {
+            WhenFull::Refuse => self.requests.try_send(forwarded),
+            WhenFull::Wait => {
+                self.requests.send_timeout(forwarded, timeout).await.map_err(|error| match error {
+                    SendTimeoutError::Timeout(unsent) => TrySendError::Full(unsent),
+                    SendTimeoutError::Closed(unsent) => TrySendError::Closed(unsent),
+                })
+            }
         };
-        match unsent {
-            Some(Forwarded::Command { request, kept, .. }) => {
+        match sent {
+            Err(TrySendError::Full(_)) => Err(Overload::QueueFull.error()),
+            Err(TrySendError::Closed(Forwarded::Command { request, kept, .. })) => {
                 // Earlier commands must be queued first.
                 self.drained.cancelled().await;
                 Ok(Sent::Returned { command: request.command, kept })
             }
-            Some(Forwarded::LookUp { .. } | Forwarded::Bundle(_)) | None => {
+            Ok(()) | Err(TrySendError::Closed(_)) => {
                 Ok(Sent::Forwarded(RemotePending { deadline, reply: response }))
             }
         }
@@ -123,7 +117,7 @@ impl SessionHandle {
         entity: &EntityKey,
         command_id: &CommandId,
         timeout: Duration,
-    ) -> Option<LookUpResult> {
+    ) -> Option<LookupResult> {
         let (reply, found) = oneshot::channel();
         let deadline = Instant::now() + timeout;
         let look_up = Forwarded::LookUp {

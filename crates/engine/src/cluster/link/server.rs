@@ -13,10 +13,9 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quokka_core::{CommandResponse, EntityKey, Failure, Partition, Replay};
+use quokka_core::{EntityKey, Failure, Partition};
 use quokka_platform::traces::Traceparent;
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -126,14 +125,10 @@ impl Owner {
                 let partitions = self.partitions.clone();
                 self.running.push(Box::pin(async move {
                     let entity = EntityKey { entity_type, entity_id };
-                    let look_up = partitions.look_up(&entity, &command_id);
-                    let found = tokio::time::timeout(timeout, look_up)
-                        .await
-                        .unwrap_or(Err(CommandError::OutcomeUnknown));
-                    FromOwner::Found {
-                        number,
-                        result: found.map(|response| response.map(Arc::unwrap_or_clone)),
-                    }
+                    let result = partitions
+                        .look_up_until(&entity, &command_id, Instant::now() + timeout)
+                        .await;
+                    FromOwner::Found { number, result }
                 }));
             }
             ToOwner::Ping => self.write(&FromOwner::Pong),
@@ -251,10 +246,7 @@ fn response_frame(
     traced: Option<Traced>,
 ) -> BoxFuture<'static, FromOwner> {
     Box::pin(async move {
-        let result =
-            pending.answer().await.map(|(response, replay): (Arc<CommandResponse>, Replay)| {
-                (Arc::unwrap_or_clone(response), replay)
-            });
+        let result = pending.answer().await;
         if let (Some(Traced { trace_id, entity, command_id }), Err(error)) = (traced, &result)
             && let Some(cause) = fault(error)
         {
@@ -290,12 +282,7 @@ async fn run_bundle(
         let trace_id = Traceparent::trace_id_in(&trace_id);
         tracing::warn!(trace_id, cause, "forwarded bundle failed");
     }
-    FromOwner::BundleAnswer {
-        number,
-        result: result.map(|(responses, replay)| {
-            (responses.into_iter().map(Arc::unwrap_or_clone).collect(), replay)
-        }),
-    }
+    FromOwner::BundleAnswer { number, result }
 }
 
 /// Returns the cause of an error, unless it is a client error.

@@ -5,12 +5,12 @@ use super::LinkContext;
 use super::forwarded::{Forwarded, RESPONSE_GRACE};
 use super::outcome::{Handled, WasSent};
 use super::wire::{FromOwner, Reader, ToOwner, write};
-use crate::partition::CommandError;
+use crate::partition::{CommandError, CommandResult};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use quokka_core::{CommandResponse, NodeId, Replay, ShardId};
+use quokka_core::{NodeId, ShardId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -176,7 +176,7 @@ impl<'a> LinkSession<'a> {
                 }
                 Some(FromOwner::Found { number, result }) => {
                     if let Some(Forwarded::LookUp { reply, .. }) = self.take_pending(number) {
-                        let _ = reply.send(result.map(|found| found.map(Arc::new)));
+                        let _ = reply.send(result);
                     }
                 }
                 Some(FromOwner::BundleAnswer { number, result }) => {
@@ -195,11 +195,7 @@ impl<'a> LinkSession<'a> {
     }
 
     /// Passes the owner's result of a command to the caller.
-    async fn complete_command(
-        &mut self,
-        number: u64,
-        result: Result<(CommandResponse, Replay), CommandError>,
-    ) {
+    async fn complete_command(&mut self, number: u64, result: CommandResult) {
         match result {
             // The owner did not run it, and it may succeed locally.
             Err(CommandError::ShuttingDown | CommandError::UnknownEntityType) => {
@@ -220,7 +216,6 @@ impl<'a> LinkSession<'a> {
             ) => {
                 if let Some(Forwarded::Command { reply, .. }) = self.take_pending(number) {
                     self.context.metrics.forwarded();
-                    let result = result.map(|(response, replay)| (Arc::new(response), replay));
                     let _ = reply.send(Handled { result, by: Some(self.owner.clone()) });
                 }
             }

@@ -1,9 +1,9 @@
 //! The wire format of links. A frame is a length followed by a postcard message. A chunk may hold
 //! several frames, and a frame may span several chunks.
 
-use crate::partition::{BundleError, Bundled, Command, CommandError, WhenFull};
+use crate::partition::{BundleResult, Bundled, Command, CommandResult, LookupResult, WhenFull};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quokka_core::{CommandId, CommandResponse, EntityId, EntityType, Json, Replay};
+use quokka_core::{CommandId, EntityId, EntityType, Json};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
@@ -113,9 +113,9 @@ impl CommandRequest {
 #[derive(Debug, Serialize, serde::Deserialize)]
 pub(crate) enum FromOwner {
     /// The result of a command.
-    Answer { number: u64, result: Result<(CommandResponse, Replay), CommandError> },
+    Answer { number: u64, result: CommandResult },
     /// The result of a lookup.
-    Found { number: u64, result: Result<Option<CommandResponse>, CommandError> },
+    Found { number: u64, result: LookupResult },
     /// The response to a ping.
     Pong,
     /// The owner is shutting down. It still responds to requests that it has accepted.
@@ -123,7 +123,7 @@ pub(crate) enum FromOwner {
     /// The owner cannot reach the database, so its requests should be handled elsewhere.
     NoStorage,
     /// The result of a bundle.
-    BundleAnswer { number: u64, result: Result<(Vec<CommandResponse>, Replay), BundleError> },
+    BundleAnswer { number: u64, result: BundleResult },
 }
 
 /// Appends a message to a chunk.

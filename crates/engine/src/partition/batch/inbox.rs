@@ -4,8 +4,9 @@
 use super::quarantine::Quarantine;
 use super::run_ahead::Prepared;
 use super::verdicts::{Batch, Decided, Verdict};
+use crate::partition::cause::Overload;
 use crate::partition::command::CommandError;
-use crate::partition::queue::{Envelope, LookUp, RETRY_AFTER, Request};
+use crate::partition::queue::{Envelope, LookUp, Request};
 use crate::partition::shared::PartitionContext;
 use quokka_core::{CommandId, CommandResponse, EntityId};
 use quokka_platform::task;
@@ -139,10 +140,7 @@ impl Inbox {
         let entity_id = envelope.command.entity_id.clone();
         if self.quarantine.is_full(&entity_id, self.context.shared.options.queue_max) {
             // These requests have left the bounded queue, so they need their own limit.
-            self.context.respond(
-                envelope,
-                Verdict::Failed(CommandError::Overloaded { retry_after: RETRY_AFTER }),
-            );
+            self.context.respond(envelope, Verdict::Failed(Overload::QueueFull.error()));
             return;
         }
         let Some(Request::Command(envelope)) =

@@ -14,7 +14,7 @@ use crate::partition::command::{
     BundleError, BundleResult, Bundled, CommandError, CommandResult, Refusal, handler_time,
 };
 use crate::partition::handlers::ActiveHandlers;
-use crate::partition::queue::{Envelope, RETRY_AFTER};
+use crate::partition::queue::Envelope;
 use crate::partition::rare::Rare;
 use crate::partition::shared::Shared;
 use crate::partition::telemetry::failed::Ended;
@@ -226,7 +226,7 @@ impl Bundle {
                     Err(CommandError::Failed(failure.clone()))
                 }
                 Err(BundleError::Refused { .. } | BundleError::TooLarge) => {
-                    Err(CommandError::Overloaded { retry_after: RETRY_AFTER })
+                    Err(Overload::QueueFull.error())
                 }
                 Err(BundleError::TimedOut { .. }) => Err(Overload::TimedOutRunning.error()),
             };

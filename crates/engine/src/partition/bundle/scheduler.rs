@@ -12,8 +12,9 @@ use super::context::{BundleContext, READERS_MAX};
 use super::indices::FIRST;
 use super::queue::Taken;
 use super::request::{Bundle, Caller};
+use crate::partition::cause::Overload;
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError};
-use crate::partition::queue::{Envelope, RETRY_AFTER};
+use crate::partition::queue::Envelope;
 use crate::partition::telemetry::trace::{Sampled, Trace};
 use quokka_core::{EntityType, Partition};
 use quokka_platform::backoff::Backoff;
@@ -58,10 +59,7 @@ impl BundleContext {
         });
         let deadline = bundle.deadline;
         if self.is_full() {
-            self.respond(
-                &mut bundle,
-                Err(BundleError::Whole(CommandError::Overloaded { retry_after: RETRY_AFTER })),
-            );
+            self.respond(&mut bundle, Err(BundleError::Whole(Overload::QueueFull.error())));
         } else {
             self.serve(self.queue.put(vec![bundle]));
         }
@@ -95,7 +93,7 @@ impl BundleContext {
             return Err(CommandError::ShuttingDown);
         }
         if self.is_full() {
-            return Err(CommandError::Overloaded { retry_after: RETRY_AFTER });
+            return Err(Overload::QueueFull.error());
         }
         Ok(())
     }

@@ -43,7 +43,8 @@ pub(crate) fn build<H>(
     let mut last = vec![0; entities.len()];
     new.iter().enumerate().for_each(|(at, one)| last[one.entity] = at);
     let mut encoders = Vec::from_iter(entities.iter().map(|it| StateEncoder::after(&it.before)));
-    let mut built = vec![Vec::with_capacity(new.len() / heads.len().max(1)); heads.len()];
+    let mut built =
+        Vec::from_iter(heads.iter().map(|_| Vec::with_capacity(new.len() / heads.len())));
     let mut written = Written::new(snapshot.read_start.beginning);
     for (at, one) in new.iter().enumerate() {
         let (entity, encoder) = (&mut entities[one.entity], &mut encoders[one.entity]);

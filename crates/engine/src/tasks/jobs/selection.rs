@@ -7,9 +7,7 @@
 use crate::partition::Handoff;
 use crate::tasks::runner::Tasks;
 use quokka_core::tasks::{JobOptions, JobWarning};
-use quokka_core::{
-    EntityId, EventPosition, Head, Json, LoadedEntity, StoredEvent, SystemCommand, Version,
-};
+use quokka_core::{EntityId, EventPosition, Head, Json, LoadedEntity, StoredEvent, Version};
 use quokka_handler::job_filter::{JobFilter, Subject};
 use quokka_handler::{Handlers, Targets, system_commands};
 use quokka_platform::task;
@@ -152,15 +150,8 @@ impl<'s> Selection<'s> {
         if others.iter().any(|event| event.shape > shape) {
             return Err(StoreError::Unavailable("it has documents of newer code".into()));
         }
-        let behind = Vec::from_iter(others.iter().map(|event| &**event));
-        let made = system_commands::run(&*self.code, SystemCommand::Show, shape, &behind).await;
-        let made = made.map_err(|error| StoreError::Unavailable(error.to_string()))?;
-        for (event, made) in others.into_iter().zip(made) {
-            if let Ok(made) = made {
-                (event.state, event.shape) = (Some(made.state), shape);
-            }
-        }
-        Ok(())
+        let migrated = system_commands::migrate(&*self.code, shape, others).await;
+        migrated.map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 }
 

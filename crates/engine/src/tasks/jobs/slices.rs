@@ -11,7 +11,6 @@ use crate::tasks::runner::Tasks;
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join, join_all, try_join_all};
-use quokka_core::ShardId;
 use quokka_core::tasks::{Cause, JobId, JobOptions};
 use quokka_platform::clock::now_micros;
 use quokka_platform::metrics::count_failed_task_command;
@@ -227,10 +226,9 @@ impl Tasks {
         progress: &mut Progress,
     ) -> Result<(), String> {
         let (store, is_complete) = (self.store(), std::mem::take(&mut progress.is_complete));
-        let server_of = |shard| store.server_of(ShardId(shard));
-        let servers = match (0..store.shards().get()).all(|it| server_of(it) == server_of(0)) {
-            true => String::new(),
-            false => deliveries::servers(store).await.map_err(|it| it.to_string())?,
+        let servers = match store.has_several_servers() {
+            true => deliveries::servers(store).await.map_err(|it| it.to_string())?,
+            false => String::new(),
         };
         if servers != progress.servers && progress.after.is_some() {
             self.check_remembered(options, started_at).await.map_err(|it| it.to_string())?;

@@ -81,15 +81,9 @@ impl Window<'_> {
             if Instant::now() > self.deadline {
                 return Err("its commands or reads are too slow".into());
             }
-            let command = Command {
-                entity_id: id.clone(),
-                command_id: self.command_id.clone(),
-                is_fresh_id: false,
-                name: options.run.clone(),
-                request: options.request.clone(),
-                precondition,
-                caller: None,
-            };
+            let (name, request) = (options.run.clone(), options.request.clone());
+            let command = Command::new(id.clone(), self.command_id.clone(), name, request);
+            let command = Command { precondition, ..command };
             let pending =
                 router.submit(&options.entity_type, command, WhenFull::Wait, sender).await;
             sent.push((id, pending.map_err(|error| error.to_string())?));

@@ -15,8 +15,8 @@ use crate::definition::value::Value;
 use crate::rows::merge::Document;
 use crate::sink::{Offset, Read};
 use quokka_core::{
-    CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, EventPosition,
-    HandlerVersion, Json, Partition, ShardId, StoredEvent,
+    CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, EventPosition, Json,
+    Partition, ShardId, StoredEvent,
 };
 use quokka_storage::log::{DocumentScan, Entry};
 use std::collections::{HashMap, HashSet};
@@ -212,23 +212,12 @@ fn with_state(
     shape: u32,
 ) -> StoredEvent {
     let event = Event {
-        event_id: position.event_id,
-        entity_id,
-        version: position.version,
         command_id: CommandId::trusted(""),
         command: CommandName::trusted(""),
         outcome: EventOutcome::Accepted,
-        handler_version: HandlerVersion(Default::default()),
-        request: Json::null(),
-        response: Json::null(),
         state: Some(state),
-        patch: None,
-        handled_at: 0,
-        bundle: None,
-        caller: None,
         shape,
-        tasks: None,
-        needs: Default::default(),
+        ..Event::empty(position.event_id, entity_id, position.version)
     };
     StoredEvent { event, committed_at: position.committed_at }
 }

@@ -516,15 +516,9 @@ impl<'g> Rounds<'g> {
                 continue;
             }
             for write in finished.writes {
-                let command = Command {
-                    entity_id: finished.used[write.entity].entity_id.clone(),
-                    command_id: write.command_id,
-                    is_fresh_id: false,
-                    name: write.command,
-                    request: write.request,
-                    precondition: None,
-                    caller: self.group.bundles[bundle].commands[0].command.caller.clone(),
-                };
+                let id = finished.used[write.entity].entity_id.clone();
+                let mut command = Command::new(id, write.command_id, write.command, write.request);
+                command.caller = self.group.bundles[bundle].commands[0].command.caller.clone();
                 writes.push(Write {
                     bundle,
                     entity: entities[write.entity],
