@@ -72,41 +72,36 @@ impl Reader<'_> {
         self.fail_at_next(JsonErrorReason::UnexpectedCharacter)
     }
 
+    /// Consumes `byte` if it is the next one, and returns whether it was.
+    fn take(&mut self, byte: u8) -> bool {
+        let is_next = self.bytes.get(self.at) == Some(&byte);
+        self.at += usize::from(is_next);
+        is_next
+    }
+
     /// Skips whitespace and consumes `byte`, or fails.
     pub(super) fn expect(&mut self, byte: u8) -> Result<(), JsonError> {
         self.space();
-        match self.bytes.get(self.at) {
-            Some(found) if *found == byte => {
-                self.at += 1;
-                Ok(())
-            }
-            _ => self.fail_at_next(JsonErrorReason::UnexpectedCharacter),
+        if self.take(byte) {
+            return Ok(());
         }
+        self.fail_at_next(JsonErrorReason::UnexpectedCharacter)
     }
 
     /// Consumes the delimiter after an element. Returns true for a comma and false for `close`.
     pub(super) fn another(&mut self, close: u8) -> Result<bool, JsonError> {
         self.space();
-        match self.bytes.get(self.at) {
-            Some(b',') => {
-                self.at += 1;
-                self.space();
-                Ok(true)
-            }
-            Some(found) if *found == close => {
-                self.at += 1;
-                Ok(false)
-            }
-            _ => self.fail_at_next(JsonErrorReason::UnexpectedCharacter),
+        if self.take(b',') {
+            self.space();
+            return Ok(true);
         }
+        self.expect(close).map(|()| false)
     }
 
     /// Consumes `close` and returns true if the array or object is empty.
     pub(super) fn closes(&mut self, close: u8) -> bool {
         self.space();
-        let closes = self.bytes.get(self.at) == Some(&close);
-        self.at += usize::from(closes);
-        closes
+        self.take(close)
     }
 
     pub(super) fn array(&mut self) -> Result<(), JsonError> {
@@ -280,32 +275,26 @@ impl Reader<'_> {
     pub(super) fn number(&mut self) -> Result<(), JsonError> {
         let from = self.at;
         let fail = |reason| Err(JsonError { reason, offset: from });
-        if self.bytes[self.at] == b'-' {
-            self.at += 1;
-        }
+        self.take(b'-');
         let leading_zero = self.bytes.get(self.at) == Some(&b'0');
         let integer_from = self.at;
         self.digits()?;
         if leading_zero && self.at > integer_from + 1 {
             return fail(JsonErrorReason::InvalidNumber);
         }
-        let mut is_float = false;
-        if self.bytes.get(self.at) == Some(&b'.') {
-            is_float = true;
-            self.at += 1;
+        let integer_end = self.at;
+        if self.take(b'.') {
             self.digits()?;
         }
         let mantissa = &self.bytes[from..self.at];
-        if let Some(b'e' | b'E') = self.bytes.get(self.at) {
-            is_float = true;
-            self.at += 1;
+        if self.take(b'e') || self.take(b'E') {
             if let Some(b'+' | b'-') = self.bytes.get(self.at) {
                 self.at += 1;
             }
             self.digits()?;
         }
         let literal = &self.text[from..self.at];
-        if !is_float {
+        if self.at == integer_end {
             if let Ok(number) = literal.parse::<i64>() {
                 self.out.push_str(itoa::Buffer::new().format(number));
             } else if let Ok(number) = literal.parse::<u64>() {
@@ -315,9 +304,8 @@ impl Reader<'_> {
             }
             return Ok(());
         }
-        let number: f64 = match literal.parse() {
-            Ok(number) => number,
-            Err(_) => return fail(JsonErrorReason::InvalidNumber),
+        let Ok(number) = literal.parse::<f64>() else {
+            return fail(JsonErrorReason::InvalidNumber);
         };
         // Underflow to zero loses the value, just as overflow to infinity does.
         let underflow = number == 0.0 && mantissa.iter().any(|byte| (b'1'..=b'9').contains(byte));
