@@ -46,15 +46,15 @@ pub enum IdError {
     Reserved(&'static str),
 }
 
-/// Checks length and characters. The reported position counts characters, not bytes, to match what
-/// the caller sees.
+/// Returns the text if its length and characters are valid. The reported position counts
+/// characters, not bytes, to match what the caller sees.
 fn check(
     what: &'static str,
     text: &str,
     max: usize,
     allowed: &'static str,
     is_allowed: impl Fn(usize, char) -> bool,
-) -> Result<(), IdError> {
+) -> Result<CompactString, IdError> {
     if text.is_empty() {
         return Err(IdError::Empty(what));
     }
@@ -66,25 +66,20 @@ fn check(
     if text.len() > max {
         return Err(IdError::TooLong { what, length: text.len(), max });
     }
-    Ok(())
+    Ok(CompactString::new(text))
 }
 
-fn check_name(what: &'static str, text: &str) -> Result<(), IdError> {
-    check(
-        what,
-        text,
-        NAME_MAX,
-        "a lower-case letter followed by lower-case letters, digits and _",
-        |at, character| match character {
-            'a'..='z' => true,
-            '0'..='9' | '_' => at > 0,
-            _ => false,
-        },
-    )?;
+fn check_name(what: &'static str, text: &str) -> Result<CompactString, IdError> {
+    let allowed = "a lower-case letter followed by lower-case letters, digits and _";
+    let name = check(what, text, NAME_MAX, allowed, |at, character| match character {
+        'a'..='z' => true,
+        '0'..='9' | '_' => at > 0,
+        _ => false,
+    })?;
     if text.starts_with("quokka") {
         return Err(IdError::Reserved(what));
     }
-    Ok(())
+    Ok(name)
 }
 
 macro_rules! text_newtype {
@@ -131,7 +126,7 @@ text_newtype!(EntityType);
 impl EntityType {
     /// Validates a name.
     pub fn new(text: &str) -> Result<EntityType, IdError> {
-        check_name("the entity type", text).map(|()| EntityType(CompactString::new(text)))
+        check_name("the entity type", text).map(EntityType)
     }
 }
 
@@ -143,7 +138,7 @@ text_newtype!(CommandName);
 impl CommandName {
     /// Validates a name.
     pub fn new(text: &str) -> Result<CommandName, IdError> {
-        check_name("the command name", text).map(|()| CommandName(CompactString::new(text)))
+        check_name("the command name", text).map(CommandName)
     }
 }
 
@@ -156,10 +151,8 @@ impl EntityId {
     /// Validates an id. `max` is the length limit of its type.
     pub fn new(text: &str, max: usize) -> Result<EntityId, IdError> {
         let allowed = "ASCII letters, digits, _ and -";
-        check("the entity id", text, max, allowed, |_, character| {
-            character.is_ascii_alphanumeric() || character == '_' || character == '-'
-        })?;
-        Ok(EntityId(CompactString::new(text)))
+        let is_allowed = |_, it: char| it.is_ascii_alphanumeric() || it == '_' || it == '-';
+        check("the entity id", text, max, allowed, is_allowed).map(EntityId)
     }
 }
 
@@ -172,14 +165,9 @@ text_newtype!(CommandId);
 impl CommandId {
     /// Validates an id.
     pub fn new(text: &str) -> Result<CommandId, IdError> {
-        check(
-            "the command id",
-            text,
-            COMMAND_ID_MAX,
-            "printable ASCII characters without spaces",
-            |_, character| character.is_ascii_graphic(),
-        )?;
-        Ok(CommandId(CompactString::new(text)))
+        let allowed = "printable ASCII characters without spaces";
+        let is_allowed = |_, character: char| character.is_ascii_graphic();
+        check("the command id", text, COMMAND_ID_MAX, allowed, is_allowed).map(CommandId)
     }
 }
 
@@ -194,14 +182,9 @@ text_newtype!(NodeId);
 impl NodeId {
     /// Validates a name.
     pub fn new(text: &str) -> Result<NodeId, IdError> {
-        check(
-            "the node's name",
-            text,
-            NODE_ID_MAX,
-            "letters, digits, '.', '_' and '-'",
-            |_, character| NodeId::allows(character),
-        )?;
-        Ok(NodeId(CompactString::new(text)))
+        let allowed = "letters, digits, '.', '_' and '-'";
+        let is_allowed = |_, character| NodeId::allows(character);
+        check("the node's name", text, NODE_ID_MAX, allowed, is_allowed).map(NodeId)
     }
 
     /// Whether a name may contain the character.
