@@ -228,6 +228,17 @@ pub enum Change {
     Deleted,
 }
 
+impl Change {
+    /// The state after it, or `None` after a deletion.
+    pub(crate) fn state(&self) -> Option<State> {
+        match self {
+            Change::Whole(text) => Some(State::Whole(text.clone())),
+            Change::Patch { len, .. } => Some(State::Held { len: *len }),
+            Change::Deleted => None,
+        }
+    }
+}
+
 impl From<Json> for Change {
     fn from(text: Json) -> Change {
         Change::Whole(text)
@@ -428,13 +439,7 @@ impl Work {
                 self.bytes_left = self.bytes_left.saturating_sub(response.len());
                 return outcome;
             }
-            Outcome::Accepted { response, state: Change::Deleted, .. } => (response, None),
-            Outcome::Accepted { response, state: Change::Whole(state), .. } => {
-                (response, Some(State::Whole(state.clone())))
-            }
-            Outcome::Accepted { response, state: Change::Patch { len, .. }, .. } => {
-                (response, Some(State::Held { len: *len }))
-            }
+            Outcome::Accepted { response, state, .. } => (response, state.state()),
             Outcome::Rejected { .. } if self.after_refusal == AfterRefusal::EndBundle => {
                 return outcome;
             }

@@ -39,16 +39,11 @@ impl Revisions {
     /// Adds the version that an accepted or rejected command creates. `shape` is its code's.
     pub fn push(&mut self, outcome: &Outcome, shape: u32) {
         let revision = match outcome {
-            Outcome::Accepted { state: Change::Whole(text), .. } => {
-                Revision { state: Some(State::Whole(text.clone())), patch: None, shape }
+            Outcome::Accepted { state: change @ Change::Patch { patch, .. }, .. } => {
+                Revision { state: change.state(), patch: Some(patch.clone()), shape }
             }
-            Outcome::Accepted { state: Change::Patch { patch, len }, .. } => Revision {
-                state: Some(State::Held { len: *len }),
-                patch: Some(patch.clone()),
-                shape,
-            },
-            Outcome::Accepted { state: Change::Deleted, .. } => {
-                Revision { state: None, patch: None, shape }
+            Outcome::Accepted { state: change, .. } => {
+                Revision { state: change.state(), patch: None, shape }
             }
             _ => {
                 let LoadedEntity { state, shape, .. } = self.newest();
