@@ -219,14 +219,10 @@ impl TypesCut {
         {
             put_text(&mut content, name);
             put(&mut content, positions.len() as u64);
-            let mut rest = positions.as_slice();
-            while let Some((position, after)) = rest.split_first() {
-                put(&mut content, *position);
-                rest = after;
-                if *position == 0 {
-                    let more = rest.iter().take_while(|position| **position == 0).count();
-                    put(&mut content, more as u64);
-                    rest = &rest[more..];
+            for run in positions.chunk_by(|one, next| *one == 0 && *next == 0) {
+                put(&mut content, run[0]);
+                if run[0] == 0 {
+                    put(&mut content, run.len() as u64 - 1);
                 }
             }
         }

@@ -125,15 +125,10 @@ fn assign(before: &[Option<NodeId>], nodes: &BTreeSet<NodeId>) -> Vec<Option<Nod
     if nodes.is_empty() {
         return vec![None; before.len()];
     }
-    let mut held: BTreeMap<&NodeId, usize> = nodes.iter().map(|node| (node, 0)).collect_tree();
-    for owner in before.iter().flatten() {
-        if let Some(count) = held.get_mut(owner) {
-            *count += 1;
-        }
-    }
+    let held = |node: &NodeId| before.iter().flatten().filter(|owner| *owner == node).count();
     // The nodes that already have the most shards may keep an extra one.
     let (share, extra) = (before.len() / nodes.len(), before.len() % nodes.len());
-    let mut by_held: Vec<(&NodeId, usize)> = held.into_iter().collect();
+    let mut by_held = Vec::from_iter(nodes.iter().map(|node| (node, held(node))));
     by_held.sort_by(|one, other| other.1.cmp(&one.1).then(one.0.cmp(other.0)));
     let mut left: BTreeMap<&NodeId, usize> = by_held
         .iter()
