@@ -56,6 +56,11 @@ pub struct Partition {
     pub shard: ShardId,
 }
 
+/// All partitions of a type, in the order of their shards.
+pub fn partitions(entity_type: &EntityType, shards: ShardCount) -> impl Iterator<Item = Partition> {
+    (0..shards.0).map(|shard| Partition { entity_type: entity_type.clone(), shard: ShardId(shard) })
+}
+
 impl fmt::Display for Partition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.entity_type, self.shard)

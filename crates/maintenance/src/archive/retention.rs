@@ -17,7 +17,7 @@ use super::compact::{SAVED_WITHIN, absent, below, groups, predecessor, up_to};
 use super::prune::{DELETE_MAX, ENTITIES_MAX};
 use super::removal::{Followers, Removal};
 use super::write::EVENTS_MAX;
-use quokka_core::{EntityId, EntityType, Partition, ShardId, Version};
+use quokka_core::{EntityId, EntityType, Partition, Version, shard};
 use quokka_platform::clock::now_micros;
 use quokka_platform::metrics::node::record_clock_offset;
 use quokka_storage::log::archive::list::{Changes, File, Stage};
@@ -110,8 +110,7 @@ impl Archiver {
         entity_type: &EntityType,
     ) -> Result<(), Stopped> {
         let now = *self.clocks().await?.start();
-        let all = (0..self.store.shards().get()).map(ShardId);
-        let all = all.map(|shard| Partition { entity_type: entity_type.clone(), shard });
+        let all = shard::partitions(entity_type, self.store.shards());
         let mut partitions = Vec::from_iter(all.filter(|it| self.covers(scope, it)));
         let (mut blockers, mut ended) = (BTreeSet::new(), Ok(()));
         while !partitions.is_empty() {

@@ -8,7 +8,7 @@ use super::ledger::Ledger;
 use super::saved::Saved;
 use super::source::Source;
 use futures_util::{StreamExt, stream};
-use quokka_core::{CollectTree, EntityType, Partition, ShardId};
+use quokka_core::{CollectTree, EntityType, Partition, shard};
 use quokka_platform::task::{self, BoxFuture};
 use quokka_storage::log::archive::Archive;
 use quokka_storage::log::archive::directory::Directory;
@@ -151,8 +151,7 @@ pub(super) async fn read(
 async fn heads(store: &dyn Store) -> Result<HashMap<Partition, u64>, StoreError> {
     let mut heads = HashMap::new();
     for entity_type in store.tables().await? {
-        for shard in (0..store.shards().get()).map(ShardId) {
-            let partition = Partition { entity_type: entity_type.clone(), shard };
+        for partition in shard::partitions(&entity_type, store.shards()) {
             heads.insert(partition.clone(), store.head(&partition).await?);
         }
     }
@@ -200,8 +199,7 @@ async fn partitions(
             let location = stray.into_iter().flatten().collect::<Vec<_>>().join(" event ");
             report.faults.push(format!("{entity_type}/{location}: there is no such shard"));
         }
-        for shard in (0..store.shards().get()).map(ShardId) {
-            let partition = Partition { entity_type: entity_type.clone(), shard };
+        for partition in shard::partitions(&entity_type, store.shards()) {
             if known.contains(&partition) || store.head(&partition).await? > 0 {
                 found.push((partition, table.clone()));
             }

@@ -6,7 +6,7 @@
 
 use super::Log;
 use crate::store::{StoreError, summaries};
-use quokka_core::{BundleId, CommandName, EntityKey, EntityType, Partition, ShardId, Version};
+use quokka_core::{BundleId, CommandName, EntityKey, EntityType, Partition, Version, shard};
 use std::ops::RangeInclusive;
 
 /// How far the commit times on different database servers may differ, in microseconds.
@@ -41,9 +41,7 @@ impl Log {
         let mut members = Vec::new();
         for times in [time..=time, time - SKEW_MAX..=time + SKEW_MAX] {
             for entity_type in types {
-                let partition =
-                    |shard| Partition { entity_type: entity_type.clone(), shard: ShardId(shard) };
-                let partitions: Vec<Partition> = (0..self.shards().get()).map(partition).collect();
+                let partitions = Vec::from_iter(shard::partitions(entity_type, self.shards()));
                 for (partition, head) in partitions.iter().zip(self.heads_of(&partitions).await?) {
                     let head =
                         head.map_or(0, |head| head.event_id).max(self.catalog().end(partition));

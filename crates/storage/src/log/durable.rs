@@ -114,10 +114,7 @@ impl Log {
 
     /// The partition that holds an entity's events.
     pub fn partition_of(&self, entity: &EntityKey) -> Partition {
-        Partition {
-            entity_type: entity.entity_type.clone(),
-            shard: self.shards().shard_of(&entity.entity_id),
-        }
+        self.store().partition(&entity.entity_type, &entity.entity_id)
     }
 
     /// The heads that this node knows to be durable.

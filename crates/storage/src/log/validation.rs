@@ -15,7 +15,7 @@ use super::{Log, ReadStart};
 use crate::store::StoreError;
 use crate::store::shared_reads::{ByEntity, ReadRows, SharedReads};
 use parking_lot::Mutex;
-use quokka_core::{EntityId, EntityType, Head, Partition, ShardId, Version};
+use quokka_core::{EntityId, EntityType, Head, Partition, ShardId, Version, shard};
 use quokka_platform::task;
 use shared_heads::SharedHeads;
 use std::borrow::Borrow;
@@ -297,9 +297,7 @@ impl Validation {
 
     async fn learn_heads(&self, entity_type: &EntityType) -> Result<(), StoreError> {
         let (log, read_start) = (&self.log, self.log.read_start());
-        let of_shard =
-            |shard| Partition { entity_type: entity_type.clone(), shard: ShardId(shard) };
-        let partitions = Vec::from_iter((0..log.shards().get()).map(of_shard));
+        let partitions = Vec::from_iter(shard::partitions(entity_type, log.shards()));
         let heads = log.heads_of(&partitions).await?;
         if log.is_durable_since(read_start).await? {
             for (partition, head) in partitions.iter().zip(heads) {

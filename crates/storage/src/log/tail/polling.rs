@@ -5,7 +5,7 @@ use super::{EventRange, Tail};
 use crate::log::published::Untaken;
 use crate::log::{Entry, ReadStart};
 use crate::store::StoreError;
-use quokka_core::{EntityType, Head, Partition, ShardId};
+use quokka_core::{EntityType, Head, Partition, shard};
 use quokka_platform::task::BoxFuture;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -122,7 +122,8 @@ impl Tail {
             self.log.heads_seen(entity_types).await?.into_iter().collect();
         // Heads that differ from the known ones mean writes by other nodes, or a rollback.
         let mut others = Vec::new();
-        for partition in self.partitions_of(entity_types) {
+        for partition in entity_types.iter().flat_map(|it| shard::partitions(it, self.log.shards()))
+        {
             let head = heads.get(&partition).copied().unwrap_or(0);
             let known = published.last_id(&partition);
             let expected = published.last_own_id(&partition).max(self.recent().head(&partition));
@@ -156,17 +157,6 @@ impl Tail {
             recent.set_known(entity_types);
         }
         Ok(true)
-    }
-
-    fn partitions_of<'t>(
-        &self,
-        entity_types: &'t [EntityType],
-    ) -> impl Iterator<Item = Partition> + 't {
-        let shards = self.log.shards().get();
-        entity_types.iter().flat_map(move |entity_type| {
-            (0..shards)
-                .map(|shard| Partition { entity_type: entity_type.clone(), shard: ShardId(shard) })
-        })
     }
 
     async fn take_own_forever(&self) {
