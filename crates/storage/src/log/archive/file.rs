@@ -327,44 +327,31 @@ pub fn write_line(out: &mut String, partition: &Partition, stored: &StoredEvent)
 
 #[derive(Deserialize)]
 struct Line<'l> {
-    #[serde(borrow)]
-    entity_id: Cow<'l, str>,
+    entity_id: EntityId,
     version: Version,
     event_id: u64,
-    #[serde(borrow)]
-    command_id: Cow<'l, str>,
-    #[serde(borrow)]
-    command: Cow<'l, str>,
-    #[serde(borrow)]
+    command_id: CommandId,
+    command: CommandName,
     request: &'l RawValue,
-    #[serde(borrow)]
     response: &'l RawValue,
     rejected: bool,
-    #[serde(borrow)]
-    handler_version: Cow<'l, str>,
+    handler_version: HandlerVersion,
     #[serde(borrow)]
     committed_at: Cow<'l, str>,
-    #[serde(borrow, default)]
-    bundle: Option<Bundle<'l>>,
-    #[serde(borrow, default)]
+    bundle: Option<Bundle>,
     caller: Option<&'l RawValue>,
     handled_at: i64,
-    #[serde(borrow, default)]
     state: Option<&'l RawValue>,
-    #[serde(default)]
     state_base: Option<Version>,
-    #[serde(borrow, default)]
     state_patch: Option<&'l RawValue>,
     #[serde(default)]
     shape: u32,
-    #[serde(borrow, default)]
     tasks: Option<&'l RawValue>,
 }
 
 #[derive(Deserialize)]
-struct Bundle<'l> {
-    #[serde(borrow)]
-    id: Cow<'l, str>,
+struct Bundle {
+    id: BundleId,
     size: u32,
     index: u32,
 }
@@ -379,22 +366,18 @@ pub fn read_line(line: &str) -> Option<StoredEvent> {
         .map(|(base, patch)| StatePatch { base, patch: json(patch) });
     let event = Event {
         event_id: line.event_id,
-        entity_id: EntityId::trusted(&line.entity_id),
+        entity_id: line.entity_id,
         version: line.version,
-        command_id: CommandId::trusted(&line.command_id),
-        command: CommandName::trusted(&line.command),
+        command_id: line.command_id,
+        command: line.command,
         outcome: if line.rejected { EventOutcome::Rejected } else { EventOutcome::Accepted },
-        handler_version: HandlerVersion((&*line.handler_version).into()),
+        handler_version: line.handler_version,
         request: json(line.request),
         response: json(line.response),
         state: line.state.map(json),
         patch,
         handled_at: line.handled_at,
-        bundle: line.bundle.map(|part| BundlePart {
-            id: BundleId((&*part.id).into()),
-            size: part.size,
-            index: part.index,
-        }),
+        bundle: line.bundle.map(|Bundle { id, size, index }| BundlePart { id, size, index }),
         caller: line.caller.map(json),
         shape: line.shape,
         tasks: line.tasks.map(json),
