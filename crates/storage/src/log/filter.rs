@@ -69,12 +69,8 @@ impl Drop for CachedFilter {
 
 impl From<BinaryFuse32> for Filter {
     fn from(fuse: BinaryFuse32) -> Filter {
-        let Descriptor { seed, segment_length, segment_length_mask, segment_count_length } =
-            fuse.descriptor;
-        let descriptor =
-            Descriptor { seed, segment_length, segment_length_mask, segment_count_length };
         let low = BinaryFuse8 {
-            descriptor,
+            descriptor: fuse.descriptor.clone(),
             fingerprints: fuse.fingerprints.iter().map(|fingerprint| *fingerprint as u8).collect(),
         };
         Filter { fuse, low }
@@ -109,10 +105,8 @@ impl Filter {
         let Descriptor { seed, segment_length, segment_length_mask, segment_count_length } =
             descriptor;
         let mut bytes = seed.to_le_bytes().to_vec();
-        [segment_length, segment_length_mask, segment_count_length]
-            .into_iter()
-            .for_each(|number| bytes.extend(number.to_le_bytes()));
-        fingerprints.iter().for_each(|fingerprint| bytes.extend(fingerprint.to_le_bytes()));
+        let lengths = [segment_length, segment_length_mask, segment_count_length];
+        bytes.extend(lengths.into_iter().chain(fingerprints).flat_map(|it| it.to_le_bytes()));
         data_encoding::BASE64.encode(&bytes)
     }
 
@@ -120,20 +114,14 @@ impl Filter {
     pub fn decode(text: &str) -> Option<Filter> {
         let bytes = data_encoding::BASE64.decode(text.as_bytes()).ok()?;
         let (seed, rest) = bytes.split_first_chunk::<8>()?;
-        let (numbers, fingerprints) = rest.split_at_checked(12)?;
-        let number =
-            |at: usize| Some(u32::from_le_bytes(numbers.get(at..at + 4)?.try_into().ok()?));
+        let mut numbers = rest.as_chunks().0.iter().copied().map(u32::from_le_bytes);
         let descriptor = Descriptor {
             seed: u64::from_le_bytes(*seed),
-            segment_length: number(0)?,
-            segment_length_mask: number(4)?,
-            segment_count_length: number(8)?,
+            segment_length: numbers.next()?,
+            segment_length_mask: numbers.next()?,
+            segment_count_length: numbers.next()?,
         };
-        let fingerprints = fingerprints
-            .chunks_exact(4)
-            .map(|four| u32::from_le_bytes([four[0], four[1], four[2], four[3]]))
-            .collect();
-        Some(BinaryFuse32 { descriptor, fingerprints }.into())
+        Some(BinaryFuse32 { descriptor, fingerprints: numbers.collect() }.into())
     }
 
     /// Whether the file may contain `key`.
