@@ -2,7 +2,7 @@
 
 use super::file::Filter;
 pub use crate::log::catalog::{Extent, File, Stage, TableRows, directory_of};
-use crate::store::table::{name, number, text};
+use crate::store::table::{number, text};
 use crate::store::{Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts, restore};
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_platform::task::BoxFuture;
@@ -48,7 +48,7 @@ impl Changes {
 }
 
 pub(super) fn stage() -> Expr {
-    Expr::col(name("is_cleared"))
+    Expr::col("is_cleared")
 }
 
 impl From<Stage> for Expr {
@@ -72,18 +72,18 @@ fn unreadable() -> StoreError {
 }
 
 pub(super) fn is_of(partition: &Partition) -> Expr {
-    Expr::col(name("entity_type"))
+    Expr::col("entity_type")
         .eq(partition.entity_type.as_str())
-        .and(Expr::col(name("shard")).eq(partition.shard.0))
+        .and(Expr::col("shard").eq(partition.shard.0))
 }
 
 fn is(file: &File) -> Expr {
-    is_of(&file.partition).and(Expr::col(name("first_event")).eq(file.first))
+    is_of(&file.partition).and(Expr::col("first_event").eq(file.first))
 }
 
 /// Like `is`, but excludes any other file that starts with the same event.
 pub(super) fn is_named(file: &File) -> Expr {
-    is(file).and(Expr::col(name("name")).eq(file.name.as_str()))
+    is(file).and(Expr::col("name").eq(file.name.as_str()))
 }
 
 /// A SQL condition: the file is listed and is not being restored.
@@ -94,7 +94,7 @@ fn is_listed(dialect: Dialect, file: Expr) -> Expr {
 /// A SQL condition: there is such an entry. A lock keeps it true until the statement commits.
 pub(super) fn exists(dialect: Dialect, entry: Expr) -> Expr {
     let mut listed = Query::select();
-    listed.expr(Expr::val(1)).from(name(FILES)).and_where(entry);
+    listed.expr(Expr::val(1)).from(FILES).and_where(entry);
     let Sql { text, values } = dialect.query(&listed);
     let lock = if dialect == Dialect::Sqlite { "" } else { " LOCK IN SHARE MODE" };
     Expr::cust_with_values(format!("EXISTS ({text}{lock})"), values)
@@ -155,9 +155,9 @@ impl List {
     /// Returns the changed entries and the format marker, or else all entries.
     pub(super) async fn entries(&self, changes: Option<&Changes>) -> Result<Vec<File>, StoreError> {
         let Some(changes) = changes else { return self.entries_where(Condition::all()).await };
-        let marker = Condition::any().add(Expr::col(name("entity_type")).eq(FORMAT_MARKER));
+        let marker = Condition::any().add(Expr::col("entity_type").eq(FORMAT_MARKER));
         let changed = |(partition, from): (&Partition, &u64)| {
-            is_of(partition).and(Expr::col(name("last_event")).gte(*from))
+            is_of(partition).and(Expr::col("last_event").gte(*from))
         };
         self.entries_where(changes.0.iter().map(changed).fold(marker, Condition::add)).await
     }
@@ -188,12 +188,9 @@ impl List {
         condition: Condition,
     ) -> Result<Vec<File>, StoreError> {
         let mut select = Query::select();
-        select
-            .from(name(FILES))
-            .columns(KEY.map(name))
-            .columns(["last_event", "name", "bytes", "is_cleared"].map(name));
+        select.from(FILES).columns(KEY).columns(["last_event", "name", "bytes", "is_cleared"]);
         for column in KEY {
-            select.order_by(name(column), Order::Asc);
+            select.order_by(column, Order::Asc);
         }
         let is_later = last.map(|File { partition, first, .. }| {
             let position = [
@@ -201,7 +198,7 @@ impl List {
                 Expr::val(partition.shard.0),
                 Expr::val(*first),
             ];
-            Expr::tuple(KEY.map(|column| Expr::col(name(column)))).gt(Expr::tuple(position))
+            Expr::tuple(KEY.map(Expr::col)).gt(Expr::tuple(position))
         });
         let all = Condition::all().add(condition).add(stage().ne(REPLACED)).add_option(is_later);
         select.cond_where(all).limit(PAGE as u64);
@@ -263,7 +260,7 @@ impl List {
     ) -> BoxFuture<'a, Result<HashMap<String, Filter>, StoreError>> {
         Box::pin(async move {
             let mut select = Query::select();
-            select.from(name(FILES)).columns(["name", "filter"].map(name));
+            select.from(FILES).columns(["name", "filter"]);
             select.cond_where(
                 files.iter().map(|it| is_named(it)).fold(Condition::any(), Condition::add),
             );
@@ -308,25 +305,23 @@ impl List {
         ];
         let columns = ["last_event", "name", "bytes", "is_cleared", "filter"];
         let mut row = Query::select();
-        let one_row = Query::select().expr_as(Expr::cust("1"), name("one")).to_owned();
+        let one_row = Query::select().expr_as(Expr::cust("1"), "one").to_owned();
         row.exprs(keys.into_iter().chain(others).map(Expr::val))
-            .from_subquery(one_row, name("one_row"))
-            .and_where(Expr::col(name("one")).eq(1));
+            .from_subquery(one_row, "one_row")
+            .and_where(Expr::col("one").eq(1));
         if file.first > 1 && file.partition.entity_type.as_str() != FORMAT_MARKER {
             row.and_where(is_listed(
                 self.0.dialect(),
-                is_of(&file.partition).and(Expr::col(name("last_event")).eq(file.first - 1)),
+                is_of(&file.partition).and(Expr::col("last_event").eq(file.first - 1)),
             ));
         }
         let mut insert = Query::insert();
-        insert.into_table(name(FILES)).columns(KEY.iter().chain(&columns).copied().map(name));
-        insert.on_conflict(
-            OnConflict::columns(KEY.map(name)).do_nothing_on(KEY.map(name)).to_owned(),
-        );
+        insert.into_table(FILES).columns(KEY.iter().chain(&columns).copied());
+        insert.on_conflict(OnConflict::columns(KEY).do_nothing_on(KEY).to_owned());
         insert.select_from(row).map_err(|error| StoreError::Corrupt(error.to_string()))?;
         self.change(file, self.0.dialect().query(&insert)).await?;
         let mut select = Query::select();
-        select.from(name(FILES)).column(name("name")).and_where(is(file));
+        select.from(FILES).column("name").and_where(is(file));
         let (at, select) =
             (Whereabouts::Shard(file.partition.shard), self.0.dialect().query(&select));
         let listed = self.0.select_at(at, select, BYTES_MAX).await?;
@@ -336,7 +331,7 @@ impl List {
     /// Records which events of a file are still in their table.
     pub async fn set(&self, file: &File, table_rows: TableRows) -> Result<(), StoreError> {
         let mut update = Query::update();
-        update.table(name(FILES)).value(name("is_cleared"), table_rows).and_where(is_named(file));
+        update.table(FILES).value("is_cleared", table_rows).and_where(is_named(file));
         update.and_where(stage().lt(Stage::Dropping));
         self.change(file, self.0.dialect().query(&update)).await.map(drop)
     }
@@ -347,17 +342,17 @@ impl List {
         let events = restore::count(self.0.dialect(), &file.partition, file.first, file.last);
         let (mut next, mut is_next) = (Query::select(), Query::select());
         // The inner LIMIT lets MySQL read the table that it deletes from.
-        next.column(name("name"))
-            .from(name(FILES))
+        next.column("name")
+            .from(FILES)
             .and_where(is_of(&file.partition))
-            .and_where(Expr::col(name("first_event")).gt(file.first))
+            .and_where(Expr::col("first_event").gt(file.first))
             .limit(1);
-        is_next.column(name("name")).from_subquery(next, name("next_file"));
+        is_next.column("name").from_subquery(next, "next_file");
         let mut delete = Query::delete();
         delete
-            .from_table(name(FILES))
+            .from_table(FILES)
             .and_where(is_named(file))
-            .and_where(Expr::col(name("is_cleared")).eq(TableRows::Restoring));
+            .and_where(stage().eq(TableRows::Restoring));
         delete
             .and_where(Expr::exists(is_next).not())
             .and_where(Expr::val(file.events()).eq(Expr::SubQuery(None, Box::new(events.into()))));

@@ -6,7 +6,6 @@ use super::list::{
     FILES, FORMAT_MARKER, File, List, REPLACED, Stage, exists, is_named, is_of, stage,
 };
 use crate::store::prune::{self, Versions};
-use crate::store::table::name;
 use crate::store::{Dialect, Sql, StoreError, format};
 use quokka_core::{EntityType, Partition, ShardId};
 use sea_query::{Condition, Expr, ExprTrait, Query};
@@ -49,7 +48,7 @@ impl List {
     /// Moves an entry to another stage if it is as it was read. Returns whether it was.
     pub async fn advance(&self, file: &File, next: Stage) -> Result<bool, StoreError> {
         let mut update = Query::update();
-        update.table(name(FILES)).value("is_cleared", next).and_where(is_unchanged(file));
+        update.table(FILES).value("is_cleared", next).and_where(is_unchanged(file));
         Ok(self.change(file, self.0.dialect().query(&update)).await? > 0)
     }
 
@@ -66,16 +65,12 @@ impl List {
             parts.iter().map(|part| is_unchanged(part)).fold(Condition::any(), Condition::add);
         let mut unchanged = Query::select();
         // The LIMIT lets MySQL read the table that it changes.
-        unchanged
-            .column("first_event")
-            .from(name(FILES))
-            .cond_where(any.clone())
-            .limit(count as u64);
+        unchanged.column("first_event").from(FILES).cond_where(any.clone()).limit(count as u64);
         let Sql { text, values } = dialect.query(&unchanged);
         let lock = if dialect == Dialect::Sqlite { "" } else { " FOR UPDATE" };
         let are_all = format!("(SELECT COUNT(*) FROM ({text}{lock}) AS parts) = {count}");
         let mut update = Query::update();
-        update.table(name(FILES));
+        update.table(FILES);
         update.cond_where(Condition::all().add(any).add(Expr::cust_with_values(are_all, values)));
         for (column, value, of_others) in [
             ("last_event", Expr::val(whole.last), Expr::val(0)),
@@ -95,7 +90,7 @@ impl List {
     /// Deletes the entries that [`List::replace`] has left in the partition of a file.
     pub async fn delete_replaced(&self, file: &File) -> Result<(), StoreError> {
         let mut delete = Query::delete();
-        delete.from_table(name(FILES)).and_where(is_of(&file.partition).and(stage().eq(REPLACED)));
+        delete.from_table(FILES).and_where(is_of(&file.partition).and(stage().eq(REPLACED)));
         self.change(file, self.0.dialect().query(&delete)).await.map(drop)
     }
 
@@ -109,7 +104,7 @@ impl List {
     /// Undoes [`List::raise_format`]. All events must be in their tables.
     pub async fn lower_format(&self, has_release: bool) -> Result<(), StoreError> {
         let mut delete = Query::delete();
-        delete.from_table(name(FILES)).and_where(is_named(&marker()));
+        delete.from_table(FILES).and_where(is_named(&marker()));
         format::lower_from_compact(&*self.0, has_release).await?;
         self.change(&marker(), self.0.dialect().query(&delete)).await?;
         self.renew().await
