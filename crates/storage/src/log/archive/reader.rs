@@ -104,6 +104,12 @@ impl Archive {
         StoreError::Corrupt(format!("the archived file {}: {damage}", file.name))
     }
 
+    /// Fails unless the index is that of the file's events.
+    fn check_index(&self, file: &File, index: &Index) -> Result<(), StoreError> {
+        let is_its = index.first == file.first && index.len() as u64 == file.events();
+        if is_its { Ok(()) } else { Err(self.damaged(file, &Damage::Index)) }
+    }
+
     /// Decodes a part of a file outside the async workers.
     pub(super) async fn decode<T: Send + 'static>(
         &self,
@@ -122,10 +128,7 @@ impl Archive {
         let read = self.directory(file)?.read_all(&file.name);
         let bytes = self.bytes(file, read, |all| Some(all)).await?;
         let compressed = self.decode(file, move || Compressed::new(bytes)).await?;
-        let index = compressed.index();
-        if index.first != file.first || index.len() as u64 != file.events() {
-            return Err(self.damaged(file, &Damage::Index));
-        }
+        self.check_index(file, compressed.index())?;
         Ok(Arc::new(compressed))
     }
 
@@ -213,15 +216,11 @@ impl Archive {
                     let end = self.bytes(file, end, |all| Some(all)).await?;
                     match self.decode(file, move || Index::decode(&end)).await? {
                         Err(needed) if needed > length => length = needed,
-                        index => break index.ok(),
+                        index => break index.map_err(|_| self.damaged(file, &Damage::Index))?,
                     }
                 };
-                let index = index.filter(|index| {
-                    index.first == file.first && index.len() as u64 == file.events()
-                });
-                index
-                    .map(|index| Part::Index(Arc::new(index)))
-                    .ok_or_else(|| self.damaged(file, &Damage::Index))
+                self.check_index(file, &index)?;
+                Ok(Part::Index(Arc::new(index)))
             };
             match self.part(file, None, read).await? {
                 Part::Index(index) => Ok(index),
