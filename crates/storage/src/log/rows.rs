@@ -73,16 +73,8 @@ impl Rows {
             };
             let mut known = archive.known();
             let mut found = Vec::new();
-            loop {
-                let (from, left) = (
-                    found.last().map_or(after, |last: &StoredEvent| last.event.event_id),
-                    limit - found.len(),
-                );
-                let bytes_left = bytes_max
-                    .saturating_sub(found.iter().map(|stored| stored.event.weight()).sum());
-                if left == 0 || (bytes_left == 0 && !found.is_empty()) {
-                    return Ok(found);
-                }
+            while let Some((left, bytes_left)) = room(&found, limit, bytes_max) {
+                let from = found.last().map_or(after, |last| last.event.event_id);
                 if from < known.dropped(partition) {
                     return Err(StoreError::dropped(&partition.entity_type));
                 }
@@ -91,21 +83,18 @@ impl Rows {
                     continue;
                 }
                 let rows = self.store.read(partition, from, left, bytes_left).await?;
-                if (from + 1..)
-                    .zip(&rows)
-                    .all(|(event_id, stored)| stored.event.event_id == event_id)
-                {
-                    found.extend(rows);
-                    return Ok(found);
+                if (from + 1..).zip(&rows).any(|(id, stored)| stored.event.event_id != id) {
+                    // Unless the missing events were just archived, the caller reports the gap.
+                    let fresh = archive.refresh().await?;
+                    if fresh.end(partition) != known.end(partition) {
+                        known = fresh;
+                        continue;
+                    }
                 }
-                // Unless the missing events were just archived, the caller reports the gap.
-                let fresh = archive.refresh().await?;
-                if fresh.end(partition) == known.end(partition) {
-                    found.extend(rows);
-                    return Ok(found);
-                }
-                known = fresh;
+                found.extend(rows);
+                break;
             }
+            Ok(found)
         })
     }
 
@@ -120,14 +109,8 @@ impl Rows {
         content: Content,
     ) -> Result<Vec<StoredEvent>, StoreError> {
         let (mut found, partition) = (Vec::<StoredEvent>::new(), self.partition(entity_type, id));
-        loop {
-            let (from, left) =
-                (found.last().map_or(after, |last| last.event.version), limit - found.len());
-            let bytes_left =
-                bytes_max.saturating_sub(found.iter().map(|stored| stored.event.weight()).sum());
-            if left == 0 || (bytes_left == 0 && !found.is_empty()) {
-                return Ok(found);
-            }
+        while let Some((left, bytes_left)) = room(&found, limit, bytes_max) {
+            let from = found.last().map_or(after, |last| last.event.version);
             let mut rows =
                 self.store.versions(entity_type, id, from, left, bytes_left, content).await?;
             let dense = (from + 1..)
@@ -146,17 +129,9 @@ impl Rows {
                 found.extend(rows);
                 continue;
             }
-            let known = archive.known();
-            let archived = archive
-                .versions(
-                    &*archive.refresh().await?,
-                    &partition,
-                    id,
-                    from,
-                    (left, bytes_left),
-                    content,
-                )
-                .await?;
+            let (known, fresh) = (archive.known(), archive.refresh().await?);
+            let limits = (left, bytes_left);
+            let archived = archive.versions(&fresh, &partition, id, from, limits, content).await?;
             if archived.is_empty() {
                 if !Arc::ptr_eq(&known, &archive.known()) {
                     continue;
@@ -167,6 +142,7 @@ impl Rows {
             }
             found.extend(archived);
         }
+        Ok(found)
     }
 
     /// As [`EventStore::states`].
@@ -176,74 +152,57 @@ impl Rows {
         wanted: &'a [(EntityId, RangeInclusive<Version>)],
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<Vec<Vec<KeptState>>, StoreError>> {
-        Box::pin(async move {
-            self.with_stable_catalog(|| self.states_once(entity_type, wanted, bytes_max)).await
-        })
-    }
-
-    async fn states_once(
-        &self,
-        entity_type: &EntityType,
-        wanted: &[(EntityId, RangeInclusive<Version>)],
-        bytes_max: usize,
-    ) -> Result<Vec<Vec<KeptState>>, StoreError> {
-        let mut found = self.store.states(entity_type, wanted, bytes_max).await?;
-        let mut bytes: usize = found.iter().flatten().map(KeptState::bytes).sum();
-        let Some(archive) = &self.archive else { return Ok(found) };
-        let mut known: Option<Arc<Catalog>> = None;
-        for ((id, versions), kept) in wanted.iter().zip(&mut found) {
-            // An erasure empties the table before the files, and a patch from a file needs its
-            // base.
-            if kept.iter().any(|row| row.state.is_none() && row.patch.is_none()) {
-                kept.clear();
-            }
-            // A row may have received its full state after a later patch named an earlier base.
-            if let Some(full) = kept.iter().rposition(|row| row.state.is_some()) {
-                kept.drain(..full);
-                continue;
-            }
-            let end = kept.first().map_or(*versions.end(), |first| first.version - 1);
-            let mut archived: Vec<KeptState> = Vec::new();
-            loop {
-                let after = archived.last().map_or(versions.start() - 1, |last| last.version);
-                if after >= end {
-                    break;
+        Box::pin(self.with_stable_catalog(move || async move {
+            let mut found = self.store.states(entity_type, wanted, bytes_max).await?;
+            let mut bytes: usize = found.iter().flatten().map(KeptState::bytes).sum();
+            let Some(archive) = &self.archive else { return Ok(found) };
+            let mut known: Option<Arc<Catalog>> = None;
+            for ((id, versions), kept) in wanted.iter().zip(&mut found) {
+                // An erasure empties the table before the files, and a patch from a file needs its
+                // base.
+                if kept.iter().any(|row| row.state.is_none() && row.patch.is_none()) {
+                    kept.clear();
                 }
-                let known = match &mut known {
-                    Some(known) => known,
-                    None => known.insert(archive.refresh().await?),
-                };
-                let limits = (usize::try_from(end - after).unwrap_or(usize::MAX), usize::MAX);
-                let events = archive
-                    .versions(
-                        known,
-                        &self.partition(entity_type, id),
-                        id,
-                        after,
-                        limits,
-                        Content::Whole,
-                    )
-                    .await?;
-                if events.is_empty() {
-                    break;
+                // A row may have received its full state after a later patch named an earlier base.
+                if let Some(full) = kept.iter().rposition(|row| row.state.is_some()) {
+                    kept.drain(..full);
+                    continue;
                 }
-                archived.extend(events.into_iter().map(
-                    |StoredEvent { event: Event { version, state, patch, .. }, .. }| KeptState {
-                        version,
-                        state,
-                        patch,
-                    },
-                ));
+                let end = kept.first().map_or(*versions.end(), |first| first.version - 1);
+                let mut archived: Vec<KeptState> = Vec::new();
+                loop {
+                    let after = archived.last().map_or(versions.start() - 1, |last| last.version);
+                    if after >= end {
+                        break;
+                    }
+                    let known = match &mut known {
+                        Some(known) => known,
+                        None => known.insert(archive.refresh().await?),
+                    };
+                    let limits = (usize::try_from(end - after).unwrap_or(usize::MAX), usize::MAX);
+                    let partition = self.partition(entity_type, id);
+                    let events = archive
+                        .versions(known, &partition, id, after, limits, Content::Whole)
+                        .await?;
+                    if events.is_empty() {
+                        break;
+                    }
+                    archived.extend(events.into_iter().map(
+                        |StoredEvent { event: Event { version, state, patch, .. }, .. }| {
+                            KeptState { version, state, patch }
+                        },
+                    ));
+                }
+                // If the first versions were dropped, the read has gone too far.
+                archived.retain(|row| row.version <= end);
+                bytes += archived.iter().map(KeptState::bytes).sum::<usize>();
+                if bytes > bytes_max && wanted.len() > 1 {
+                    return Err(StoreError::TooLarge);
+                }
+                kept.splice(0..0, archived);
             }
-            // If the first versions were dropped, the read has gone too far.
-            archived.retain(|row| row.version <= end);
-            bytes += archived.iter().map(KeptState::bytes).sum::<usize>();
-            if bytes > bytes_max && wanted.len() > 1 {
-                return Err(StoreError::TooLarge);
-            }
-            kept.splice(0..0, archived);
-        }
-        Ok(found)
+            Ok(found)
+        }))
     }
 
     /// As [`EventStore::places`].
@@ -253,29 +212,24 @@ impl Rows {
         id: &EntityId,
         versions: &[Version],
     ) -> Result<Vec<EventPosition>, StoreError> {
-        self.with_stable_catalog(|| self.positions_once(entity_type, id, versions)).await
-    }
-
-    async fn positions_once(
-        &self,
-        entity_type: &EntityType,
-        id: &EntityId,
-        versions: &[Version],
-    ) -> Result<Vec<EventPosition>, StoreError> {
-        let rows = self.store.places(entity_type, id, versions).await?;
-        let Some(archive) = self.archive.as_ref().filter(|_| rows.len() < versions.len()) else {
-            return Ok(rows);
-        };
-        let (known, partition) = (archive.refresh().await?, self.partition(entity_type, id));
-        let (mut found, mut rows) =
-            (Vec::with_capacity(versions.len()), rows.into_iter().peekable());
-        for version in versions {
-            match rows.next_if(|position| position.version == *version) {
-                Some(position) => found.push(position),
-                None => found.extend(archive.place(&known, &partition, id, *version).await?),
+        self.with_stable_catalog(move || async move {
+            let rows = self.store.places(entity_type, id, versions).await?;
+            let Some(archive) = self.archive.as_ref().filter(|_| rows.len() < versions.len())
+            else {
+                return Ok(rows);
+            };
+            let (known, partition) = (archive.refresh().await?, self.partition(entity_type, id));
+            let (mut found, mut rows) =
+                (Vec::with_capacity(versions.len()), rows.into_iter().peekable());
+            for version in versions {
+                match rows.next_if(|position| position.version == *version) {
+                    Some(position) => found.push(position),
+                    None => found.extend(archive.place(&known, &partition, id, *version).await?),
+                }
             }
-        }
-        Ok(found)
+            Ok(found)
+        })
+        .await
     }
 
     /// As [`EventStore::find`].
@@ -285,33 +239,33 @@ impl Rows {
         commands: &'a [(EntityId, CommandId)],
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<Vec<Option<StoredEvent>>, StoreError>> {
-        Box::pin(async move {
-            self.with_stable_catalog(|| self.find_once(entity_type, commands, bytes_max)).await
-        })
-    }
-
-    async fn find_once(
-        &self,
-        entity_type: &EntityType,
-        commands: &[(EntityId, CommandId)],
-        bytes_max: usize,
-    ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
-        let mut found = self.store.find_within(entity_type, commands, bytes_max).await?;
-        let Some(archive) = self.archive.as_ref().filter(|_| found.iter().any(Option::is_none))
-        else {
-            return Ok(found);
-        };
-        // Check the files after the table, because rows move from the table to the files.
-        let (known, mut bytes) = (archive.refresh().await?, 0);
-        for ((id, command_id), found) in
-            commands.iter().zip(&mut found).filter(|(_, found)| found.is_none())
-        {
-            *found = archive.find(&known, &self.partition(entity_type, id), id, command_id).await?;
-            bytes += found.as_ref().map_or(0, |stored| stored.event.weight());
-            if bytes > bytes_max && commands.len() > 1 {
-                return Err(StoreError::TooLarge);
+        Box::pin(self.with_stable_catalog(move || async move {
+            let mut found = self.store.find_within(entity_type, commands, bytes_max).await?;
+            let Some(archive) = self.archive.as_ref().filter(|_| found.iter().any(Option::is_none))
+            else {
+                return Ok(found);
+            };
+            // Check the files after the table, because rows move from the table to the files.
+            let (known, mut bytes) = (archive.refresh().await?, 0);
+            for ((id, command_id), found) in
+                commands.iter().zip(&mut found).filter(|(_, found)| found.is_none())
+            {
+                *found =
+                    archive.find(&known, &self.partition(entity_type, id), id, command_id).await?;
+                bytes += found.as_ref().map_or(0, |stored| stored.event.weight());
+                if bytes > bytes_max && commands.len() > 1 {
+                    return Err(StoreError::TooLarge);
+                }
             }
-        }
-        Ok(found)
+            Ok(found)
+        }))
     }
+}
+
+/// How many more events and bytes a read may add to those that it has `found`, or `None` if it is
+/// complete. The first event may have any size.
+fn room(found: &[StoredEvent], limit: usize, bytes_max: usize) -> Option<(usize, usize)> {
+    let bytes = found.iter().map(|stored| stored.event.weight()).sum();
+    let (left, bytes_left) = (limit - found.len(), bytes_max.saturating_sub(bytes));
+    (left > 0 && (bytes_left > 0 || found.is_empty())).then_some((left, bytes_left))
 }
