@@ -458,20 +458,14 @@ impl Log {
             .filter(|at| found[*at].as_ref().is_some_and(|it| it.0.event.patch.is_some()))
             .collect();
         let events = changed.iter().filter_map(|at| found[*at].take()).collect();
-        let full = reconstruct_newest(
-            self.store(),
-            entity_type,
-            events,
-            if ids.len() == 1 { usize::MAX } else { bytes_max },
-        )
-        .await?;
+        let full = reconstruct_newest(self.store(), entity_type, events, bytes_max).await?;
         let with_rows = |(stored, _): WithChain| {
             let rows = StateRows { whole: stored.event.version, changes: 0 };
             (stored, rows)
         };
         let mut found: Vec<Option<Newest>> =
             found.into_iter().map(|stored| stored.map(with_rows)).collect();
-        for (at, newest) in changed.into_iter().zip(full.ok_or(StoreError::TooLarge)?) {
+        for (at, newest) in changed.into_iter().zip(full) {
             found[at] = Some(newest);
         }
         Ok(found)

@@ -9,7 +9,7 @@ use crate::store::{KeptState, StoreError, WithChain};
 use quokka_core::patch::Draft;
 use quokka_core::{EntityId, EntityType, Event, Json, StatePatch, StateRows, StoredEvent, Version};
 use quokka_platform::task::BoxFuture;
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 
 /// The size limit for cached intermediate states. Beyond it, they are evicted and read again.
 const FOLLOWED_BYTES_MAX: usize = 8 << 20;
@@ -41,39 +41,33 @@ pub(super) async fn reconstruct(
         return Ok(events);
     }
     let mut states = States::new(store, entity_type);
-    let (mut kept, mut bytes) = (VecDeque::new(), 0);
+    let (mut first, mut bytes) = (0, 0);
     for at in 0..events.len() {
         states.complete(&mut events[at..]).await?;
         bytes += events[at].event.weight();
-        kept.push_back(at);
-        match keep {
-            Keep::First if bytes >= bytes_max => break,
-            Keep::First => {}
-            Keep::Last => {
-                while let Some(first) = kept
-                    .front()
-                    .map(|first| &mut events[*first].event)
-                    .filter(|first| bytes - first.weight() >= bytes_max)
-                {
-                    bytes -= first.weight();
-                    first.state = None;
-                    kept.pop_front();
-                }
-            }
+        if keep == Keep::First && bytes >= bytes_max {
+            events.truncate(at + 1);
+            break;
+        }
+        while keep == Keep::Last && first <= at && bytes - events[first].event.weight() >= bytes_max
+        {
+            bytes -= events[first].event.weight();
+            events[first].event.state = None;
+            first += 1;
         }
     }
-    let (first, count) = (kept.front().copied().unwrap_or(0), kept.len());
-    Ok(events.into_iter().skip(first).take(count).collect())
+    events.drain(..first);
+    Ok(events)
 }
 
 /// Like `reconstruct`, for the newest events of distinct entities. Also returns how each state is
-/// stored. Returns `None` if they exceed `bytes_max` together.
+/// stored. Fails with [`StoreError::TooLarge`] if several exceed `bytes_max` together.
 pub(super) async fn reconstruct_newest(
     store: &Rows,
     entity_type: &EntityType,
     newest: Vec<WithChain>,
     bytes_max: usize,
-) -> Result<Option<Vec<(StoredEvent, StateRows)>>, StoreError> {
+) -> Result<Vec<(StoredEvent, StateRows)>, StoreError> {
     let (mut states, mut events) = (States::new(store, entity_type), Vec::new());
     for (stored, chain) in newest {
         // Any other chain is read again, together with its archived rows.
@@ -87,10 +81,10 @@ pub(super) async fn reconstruct_newest(
         rows.push(states.complete(&mut events[at..]).await?);
         bytes += events[at].event.weight();
         if bytes > bytes_max && events.len() > 1 {
-            return Ok(None);
+            return Err(StoreError::TooLarge);
         }
     }
-    Ok(Some(events.into_iter().zip(rows).collect()))
+    Ok(events.into_iter().zip(rows).collect())
 }
 
 /// The state after a full one and its patches. Returns `None` if they are incomplete or invalid.
@@ -187,12 +181,9 @@ impl<'s> States<'s> {
 
     /// Loads the base state of the first event, and prefetches those of the other events.
     async fn begin(&mut self, events: &[StoredEvent]) -> Result<(), StoreError> {
-        let Some(first) =
-            events.first().map(|stored| &stored.event).filter(|event| event.patch.is_some())
-        else {
-            return Ok(());
-        };
-        if self.followed.contains_key(&first.entity_id) {
+        let needs_base =
+            |event: &Event| event.patch.is_some() && !self.followed.contains_key(&event.entity_id);
+        if !events.first().is_some_and(|first| needs_base(&first.event)) {
             return Ok(());
         }
         if self.bytes > FOLLOWED_BYTES_MAX {
@@ -205,11 +196,10 @@ impl<'s> States<'s> {
                 if ranges.len() == self.wanted {
                     break;
                 }
-                if let (true, false, Some(StatePatch { base, .. })) = (
-                    visited.insert(&event.entity_id),
-                    self.followed.contains_key(&event.entity_id),
-                    &event.patch,
-                ) {
+                if visited.insert(&event.entity_id)
+                    && !self.followed.contains_key(&event.entity_id)
+                    && let Some(StatePatch { base, .. }) = &event.patch
+                {
                     ranges.push((event.entity_id.clone(), *base..=event.version.saturating_sub(1)));
                 }
             }
@@ -229,13 +219,10 @@ impl<'s> States<'s> {
                     kept.first()
                     && base < version
                 {
+                    let range = [(id.clone(), *base..=version - 1)];
                     let below = self
                         .store
-                        .states(
-                            self.entity_type,
-                            &[(id.clone(), *base..=version - 1)],
-                            FOLLOWED_BYTES_MAX,
-                        )
+                        .states(self.entity_type, &range, FOLLOWED_BYTES_MAX)
                         .await?
                         .remove(0);
                     if below.is_empty() {
