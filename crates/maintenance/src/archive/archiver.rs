@@ -167,17 +167,14 @@ impl Archiver {
 
     /// Archives events periodically until `stop` is cancelled.
     pub async fn follow(&self, stop: CancellationToken) {
-        tokio::join!(self.run_periodically(&stop), stop.run_until_cancelled(self.check_at_start()));
+        let work = async { tokio::join!(self.run_periodically(), self.check_at_start()) };
+        stop.run_until_cancelled(work).await;
     }
 
-    async fn run_periodically(&self, stop: &CancellationToken) {
+    async fn run_periodically(&self) {
         let mut is_failing = false;
-        while !stop.is_cancelled() {
-            let ended = tokio::select! {
-                ended = self.run_if_needed() => ended,
-                () = stop.cancelled() => return,
-            };
-            match ended {
+        loop {
+            match self.run_if_needed().await {
                 Ok(_) => is_failing = false,
                 Err(error) if !std::mem::replace(&mut is_failing, true) => {
                     tracing::warn!(%error, "cannot archive events; retrying")
@@ -187,7 +184,6 @@ impl Archiver {
             tokio::select! {
                 () = sleep(self.options.every) => {}
                 () = self.until_abandoned() => {}
-                () = stop.cancelled() => {}
             }
         }
     }

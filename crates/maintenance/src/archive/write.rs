@@ -4,7 +4,6 @@
 
 use super::archiver::{Archiver, Scope, Stopped};
 use super::files::new_name;
-use parking_lot::MutexGuard;
 use quokka_core::{EntityId, Partition, StoredEvent, Version};
 use quokka_platform::clock::micros;
 use quokka_storage::log::archive::list::{Changes, File, TableRows};
@@ -83,7 +82,7 @@ impl Archiver {
         }
         partitions.sort();
         let first = partitions
-            .partition_point(|(partition, _)| Some(partition) <= self.gave_up_at().as_ref());
+            .partition_point(|(partition, _)| Some(partition) <= self.gave_up_at.lock().as_ref());
         partitions.rotate_left(first);
         let mut failures = 0;
         for (partition, until) in partitions {
@@ -93,7 +92,7 @@ impl Archiver {
             errors.push(error);
             failures += 1;
             if failures == FAILURES_MAX {
-                *self.gave_up_at() = Some(partition);
+                *self.gave_up_at.lock() = Some(partition);
                 break;
             }
         }
@@ -148,10 +147,6 @@ impl Archiver {
             }
         }
         Ok(partitions)
-    }
-
-    fn gave_up_at(&self) -> MutexGuard<'_, Option<Partition>> {
-        self.gave_up_at.lock()
     }
 
     /// Writes the files of a partition.
