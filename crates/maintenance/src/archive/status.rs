@@ -142,10 +142,16 @@ impl Operation {
 impl ArchiveStatus {
     /// Summarizes the files in a node's catalog.
     pub fn new(known: &Catalog, job: Operation) -> ArchiveStatus {
-        let of_type = |(entity_type, (files, events, bytes)): (&EntityType, (usize, u64, u64))| {
-            TypeStatus { entity_type: entity_type.to_string(), events, files, bytes }
-        };
-        ArchiveStatus { entity_types: sums(known).into_iter().map(of_type).collect(), job }
+        let mut types: BTreeMap<&EntityType, TypeStatus> = BTreeMap::new();
+        for file in known.all() {
+            let name = &file.partition.entity_type;
+            let empty = || TypeStatus { entity_type: name.to_string(), ..TypeStatus::default() };
+            let status = types.entry(name).or_insert_with(empty);
+            status.files += 1;
+            status.events += file.events();
+            status.bytes += file.bytes;
+        }
+        ArchiveStatus { entity_types: types.into_values().collect(), job }
     }
 }
 
@@ -170,29 +176,13 @@ impl Files {
     }
 }
 
-/// The number of files, events and bytes of each entity type.
-fn sums(known: &Catalog) -> BTreeMap<&EntityType, (usize, u64, u64)> {
-    let mut sums: BTreeMap<&EntityType, (usize, u64, u64)> = BTreeMap::new();
-    for file in known.all() {
-        let (files, events, bytes) = sums.entry(&file.partition.entity_type).or_default();
-        (*files, *events, *bytes) = (*files + 1, *events + file.events(), *bytes + file.bytes);
-    }
-    sums
-}
-
 /// A human-readable table.
 impl fmt::Display for ArchiveStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.entity_types.is_empty() {
+        let Some(widest) = self.entity_types.iter().map(|it| it.entity_type.len().max(11)).max()
+        else {
             return writeln!(f, "nothing is archived");
-        }
-        let widest = self
-            .entity_types
-            .iter()
-            .map(|of_type| of_type.entity_type.len())
-            .max()
-            .unwrap_or(0)
-            .max(11);
+        };
         writeln!(
             f,
             "{:widest$}  {:>12}  {:>7}  {:>12}",
