@@ -47,11 +47,7 @@ impl Block {
 pub(super) struct Blocks {
     partition: Partition,
     log: LogIdentity,
-    /// The leaves of the current, incomplete block.
-    leaves: Vec<Hash>,
-    positions: Sha256,
-    erased: u64,
-    anonymous: u64,
+    open: OpenBlock,
     last: u64,
     /// The saved blocks that have not been reached yet.
     pub earlier: VecDeque<Block>,
@@ -60,21 +56,19 @@ pub(super) struct Blocks {
     pub made: Vec<Block>,
 }
 
+/// The events of the current, incomplete block.
+#[derive(Clone, Default)]
+struct OpenBlock {
+    leaves: Vec<Hash>,
+    positions: Sha256,
+    erased: u64,
+    anonymous: u64,
+}
+
 impl Blocks {
     pub(super) fn new(partition: Partition, log: LogIdentity, earlier: VecDeque<Block>) -> Blocks {
-        let (leaves, positions, changed, made) = Default::default();
-        Blocks {
-            partition,
-            log,
-            leaves,
-            positions,
-            erased: 0,
-            anonymous: 0,
-            last: 0,
-            earlier,
-            changed,
-            made,
-        }
+        let (open, changed, made) = Default::default();
+        Blocks { partition, log, open, last: 0, earlier, changed, made }
     }
 
     /// Adds the next event, with its full state.
@@ -97,10 +91,10 @@ impl Blocks {
         }
         let salt = self.log.derive("salt", &[position.as_bytes()]);
         let seal = hash(&[&salt[..16], content(event, state.as_ref()).as_bytes()]);
-        self.leaves.push(hash(&[b"\0quokka 1", position.as_bytes(), &seal]));
-        self.positions.update(salt);
-        self.erased += u64::from(event.is_erased());
-        self.anonymous += u64::from(event.caller.as_ref().is_some_and(caller::is_anonymous));
+        self.open.leaves.push(hash(&[b"\0quokka 1", position.as_bytes(), &seal]));
+        self.open.positions.update(salt);
+        self.open.erased += u64::from(event.is_erased());
+        self.open.anonymous += u64::from(event.caller.as_ref().is_some_and(caller::is_anonymous));
         self.last = *event_id;
     }
 
@@ -119,20 +113,21 @@ impl Blocks {
     }
 
     fn end_block(&mut self) {
-        if !self.leaves.is_empty() {
+        if !self.open.leaves.is_empty() {
             self.made.push(self.so_far());
         }
-        (self.leaves, self.positions, self.erased, self.anonymous) = Default::default();
+        self.open = OpenBlock::default();
     }
 
     fn so_far(&self) -> Block {
-        let positions = HEXLOWER.encode(&self.positions.clone().finalize()[..12]);
+        let OpenBlock { ref leaves, ref positions, erased, anonymous } = self.open;
+        let positions = HEXLOWER.encode(&positions.clone().finalize()[..12]);
         Block {
             last: self.last,
-            root: HEXLOWER.encode(&root(&self.leaves)),
+            root: HEXLOWER.encode(&root(leaves)),
             positions,
-            erased: self.erased,
-            anonymous: self.anonymous,
+            erased,
+            anonymous,
         }
     }
 }

@@ -8,8 +8,8 @@
 use super::events::{Gap, Hole, numbered};
 use super::ledger::LOST;
 use quokka_core::{
-    CollectTree, CommandId, CommandName, EntityId, Event, EventOutcome, HandlerVersion, Json,
-    Needs, Partition, ShardCount, StoredEvent, Version,
+    CollectTree, CommandId, CommandName, EntityId, Event, EventOutcome, Json, Partition,
+    ShardCount, StoredEvent, Version,
 };
 use std::collections::BTreeMap;
 
@@ -130,24 +130,13 @@ fn lost(
     };
     let message = "the event in this place was lost";
     let event = Event {
-        event_id,
-        entity_id,
-        version,
         // Client-supplied ids contain no spaces, so this cannot collide with one.
         command_id: CommandId::trusted(&format!("lost {version}")),
         command: CommandName::trusted(LOST),
         outcome: EventOutcome::Rejected,
-        handler_version: HandlerVersion(Default::default()),
-        request: Json::null(),
         response: Json::trusted(format!(r#"{{"code":"lost"{details},"message":"{message}"}}"#)),
-        state: None,
-        patch: None,
         handled_at: committed_at / 1000,
-        bundle: None,
-        caller: None,
-        shape: 0,
-        tasks: None,
-        needs: Needs::default(),
+        ..Event::empty(event_id, entity_id, version)
     };
     StoredEvent { event, committed_at }
 }
