@@ -15,6 +15,8 @@
 mod archiver;
 pub mod clear;
 mod compact;
+#[cfg(test)]
+mod deletion_tests;
 mod erase;
 mod files;
 mod merge;

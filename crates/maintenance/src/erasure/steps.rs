@@ -191,7 +191,7 @@ impl Eraser {
                 Step::Events
             }
             Step::Events => {
-                self.empty_rows(entity, last.version).await?;
+                empty_rows(&*self.store, entity, last.version).await?;
                 Step::Files
             }
             Step::Files => {
@@ -244,22 +244,6 @@ impl Eraser {
                 return Ok(done);
             }
         }
-    }
-
-    async fn empty_rows(&self, entity: &EntityKey, last: Version) -> Result<(), StoreError> {
-        let EntityKey { entity_type, entity_id } = entity;
-        let is_open = prune::has_content(&*self.store, entity_type, entity_id, last).await?;
-        Invariant::DeletionStage
-            .check(!is_open, || format!("an entity of {entity_type} is not closed"))?;
-        // Newest first, because a row may hold a patch against the previous version.
-        for part in (0..=last / VERSIONS_MAX).rev() {
-            let (from, to) = (part * VERSIONS_MAX, (part + 1) * VERSIONS_MAX);
-            let versions = Versions { id: entity_id.clone(), from, to };
-            prune::erase(&*self.store, entity_type, &versions).await?;
-        }
-        last_states::erase(&*self.store, entity).await?;
-        // Indexes that are not active may have hashes of its values.
-        unique::erase(&*self.store, entity_type, entity_id).await
     }
 
     async fn empty_files(&self, entity: &EntityKey) -> Result<(), EraseError> {
@@ -327,5 +311,52 @@ impl Eraser {
             }
             sleep(VIEWS_PAUSE).await;
         }
+    }
+}
+
+/// Empties the rows of an entity, which must be closed at version `last`.
+async fn empty_rows(
+    store: &dyn SqlStore,
+    entity: &EntityKey,
+    last: Version,
+) -> Result<(), StoreError> {
+    let EntityKey { entity_type, entity_id } = entity;
+    let is_open = prune::has_content(store, entity_type, entity_id, last).await?;
+    Invariant::DeletionStage
+        .check(!is_open, || format!("an entity of {entity_type} is not closed"))?;
+    // Newest first, because a row may hold a patch against the previous version.
+    for part in (0..=last / VERSIONS_MAX).rev() {
+        let (from, to) = (part * VERSIONS_MAX, (part + 1) * VERSIONS_MAX);
+        let versions = Versions { id: entity_id.clone(), from, to };
+        prune::erase(store, entity_type, &versions).await?;
+    }
+    last_states::erase(store, entity).await?;
+    // Indexes that are not active may have hashes of its values.
+    unique::erase(store, entity_type, entity_id).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quokka_core::Event;
+    use quokka_storage::store::conformance::{account, event, id, partition, store, versions};
+
+    #[tokio::test]
+    async fn safe_deletion_keeps_the_rows_of_an_entity_that_is_not_closed() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = store(&format!("sqlite:{}/db", directory.path().display())).await;
+        let entity = EntityKey { entity_type: account(), entity_id: id("a") };
+        let events = [event(1, "a", 1, "k1"), event(2, "a", 2, "k2")];
+        store.append(&partition(0), &events).await.unwrap();
+
+        let error = empty_rows(&*store, &entity, 2).await.unwrap_err().to_string();
+        let reason = "the check deletion_stage has failed: an entity of account is not closed";
+        assert!(error.ends_with(reason), "{error}");
+        assert_eq!(versions(&*store, "a").await, events);
+
+        store.append(&partition(0), &[Event::empty(3, id("a"), 3)]).await.unwrap();
+        empty_rows(&*store, &entity, 3).await.unwrap();
+        let rows = versions(&*store, "a").await;
+        assert_eq!(Vec::from_iter(rows.iter().map(Event::is_erased)), [true; 3]);
     }
 }
