@@ -8,13 +8,13 @@ use super::fault::{self, Explained};
 use super::host::Host;
 use super::imports::Imports;
 use super::memory::Memory;
-use super::prelude::{Prelude, SavedPrelude};
+use super::prelude::Prelude;
 use super::scratch::Scratch;
 use super::sources::{module_file, reachable_texts};
 use super::{runtime, web};
 use crate::contract::name_unique;
 use crate::integers::Integers;
-use crate::js::large::record::{Recorder, SavedRecorder};
+use crate::js::large::record::Recorder;
 use crate::js::large::residents::Residents;
 use crate::js::process::protocol::{Manifest, Problem};
 use crate::schema::Schema;
@@ -49,11 +49,11 @@ pub(crate) struct Module {
     reshape_names: Vec<String>,
     unique: Vec<String>,
     pub has_expiry: bool,
-    prelude: SavedPrelude,
+    prelude: Persistent<Prelude<'static>>,
     namespace: Persistent<Object<'static>>,
     scratch: Persistent<Object<'static>>,
     residents: RefCell<Residents>,
-    recorder: RefCell<Option<SavedRecorder>>,
+    recorder: RefCell<Option<Persistent<Recorder<'static>>>>,
     /// The functions that re-evaluate the module. `None` if it is stateless, or if each command
     /// needs its own realm.
     functions: Option<Persistent<Array<'static>>>,
@@ -116,7 +116,7 @@ impl Module {
             scratch.set(global).map_err(broken)?;
             let scratch = Persistent::save(&ctx, scratch.0);
             let namespace = Persistent::save(&ctx, evaluated.namespace);
-            let prelude = SavedPrelude::new(&ctx, prelude);
+            let prelude = Persistent::save(&ctx, prelude);
             Ok((exports, document_commands, prelude, namespace, scratch, functions, forms))
         });
         let (exports, document_commands, prelude, namespace, scratch, functions, forms) = loaded?;
@@ -293,9 +293,9 @@ impl Module {
     pub(crate) fn recorder<'js>(&self, ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
         let mut saved = self.recorder.borrow_mut();
         if saved.is_none() {
-            *saved = Some(Recorder::new(ctx)?.save(ctx));
+            *saved = Some(Persistent::save(ctx, Recorder::new(ctx)?));
         }
-        saved.as_ref().ok_or(Error::Unknown)?.restore(ctx)
+        saved.clone().ok_or(Error::Unknown)?.restore(ctx)
     }
 
     /// The state schema.
@@ -330,7 +330,7 @@ impl Module {
 
     /// The prelude functions of this realm.
     pub(crate) fn prelude<'js>(&self, ctx: &Ctx<'js>) -> Result<Prelude<'js>, Error> {
-        self.prelude.restore(ctx)
+        self.prelude.clone().restore(ctx)
     }
 
     /// Converts an engine error into a fault with file and line.

@@ -5,7 +5,7 @@ use super::host::Host;
 use super::locale;
 use super::scratch::Scratch;
 use super::sources::mentions;
-use rquickjs::{Array, Atom, Ctx, Error, Exception, Function, Object, Persistent};
+use rquickjs::{Array, Atom, Ctx, Error, Exception, Function, JsLifetime, Object};
 use std::rc::Rc;
 
 const PRELUDE: &str = include_str!("prelude.js");
@@ -13,6 +13,7 @@ const PRELUDE: &str = include_str!("prelude.js");
 const FRAMES_MAX: isize = 200;
 
 /// The prelude's functions, in their realm.
+#[derive(Clone)]
 pub(crate) struct Prelude<'js> {
     /// Re-evaluates a module.
     pub renew: Function<'js>,
@@ -35,6 +36,12 @@ pub(crate) struct Prelude<'js> {
     pub unbox: Function<'js>,
     /// `Object.prototype`.
     pub plain: Object<'js>,
+}
+
+#[allow(unsafe_code, reason = "the derive macro needs another package")]
+// SAFETY: `'js` is the lifetime of its JavaScript values, and `Changed` differs in nothing else.
+unsafe impl<'js> JsLifetime<'js> for Prelude<'js> {
+    type Changed<'to> = Prelude<'to>;
 }
 
 impl<'js> Prelude<'js> {
@@ -113,41 +120,4 @@ fn may_extend_date(source: &str) -> bool {
     let is_extended = |(at, _)| source[..at].trim_end().ends_with("extends");
     mentions(source, "Date.prototype")
         || mentions(source, "Date") && source.match_indices("Date").any(is_extended)
-}
-
-/// A [`Prelude`] saved between batches.
-pub(crate) struct SavedPrelude {
-    renew: Persistent<Function<'static>>,
-    invoke: Persistent<Function<'static>>,
-    reshape: Persistent<Function<'static>>,
-    unique: Persistent<Function<'static>>,
-    expires: Persistent<Function<'static>>,
-    unbox: Persistent<Function<'static>>,
-    plain: Persistent<Object<'static>>,
-}
-
-impl SavedPrelude {
-    pub(crate) fn new<'js>(ctx: &Ctx<'js>, prelude: Prelude<'js>) -> SavedPrelude {
-        SavedPrelude {
-            renew: Persistent::save(ctx, prelude.renew),
-            invoke: Persistent::save(ctx, prelude.invoke),
-            reshape: Persistent::save(ctx, prelude.reshape),
-            unique: Persistent::save(ctx, prelude.unique),
-            expires: Persistent::save(ctx, prelude.expires),
-            unbox: Persistent::save(ctx, prelude.unbox),
-            plain: Persistent::save(ctx, prelude.plain),
-        }
-    }
-
-    pub(crate) fn restore<'js>(&self, ctx: &Ctx<'js>) -> Result<Prelude<'js>, Error> {
-        Ok(Prelude {
-            renew: self.renew.clone().restore(ctx)?,
-            invoke: self.invoke.clone().restore(ctx)?,
-            reshape: self.reshape.clone().restore(ctx)?,
-            unique: self.unique.clone().restore(ctx)?,
-            expires: self.expires.clone().restore(ctx)?,
-            unbox: self.unbox.clone().restore(ctx)?,
-            plain: self.plain.clone().restore(ctx)?,
-        })
-    }
 }

@@ -10,7 +10,7 @@ use crate::schema::Edit;
 use quokka_core::Json;
 use quokka_core::json::write_string;
 use rquickjs::context::EvalOptions;
-use rquickjs::{Array, Ctx, Error, Function, Object, Persistent, Value};
+use rquickjs::{Array, Ctx, Error, Function, JsLifetime, Object, Value};
 
 /// The approximate size of a patch operation without its value.
 const EDIT_OVERHEAD: usize = 48;
@@ -18,17 +18,17 @@ const EDIT_OVERHEAD: usize = 48;
 const RECORD: &str = include_str!("record.js");
 
 /// The functions of `record.js`, in their realm.
+#[derive(Clone)]
 pub(crate) struct Recorder<'js> {
     record: Function<'js>,
     count: Function<'js>,
     apply: Function<'js>,
 }
 
-/// A [`Recorder`] saved between commands.
-pub(crate) struct SavedRecorder {
-    record: Persistent<Function<'static>>,
-    count: Persistent<Function<'static>>,
-    apply: Persistent<Function<'static>>,
+#[allow(unsafe_code, reason = "the derive macro needs another package")]
+// SAFETY: `'js` is the lifetime of its JavaScript values, and `Changed` differs in nothing else.
+unsafe impl<'js> JsLifetime<'js> for Recorder<'js> {
+    type Changed<'to> = Recorder<'to>;
 }
 
 impl<'js> Recorder<'js> {
@@ -45,16 +45,6 @@ impl<'js> Recorder<'js> {
         })
     }
 
-    /// Saves the functions for later commands.
-    pub(crate) fn save(self, ctx: &Ctx<'js>) -> SavedRecorder {
-        let save = |function| Persistent::save(ctx, function);
-        SavedRecorder {
-            record: save(self.record),
-            count: save(self.count),
-            apply: save(self.apply),
-        }
-    }
-
     /// Starts recording a command on a document.
     pub(crate) fn record(&self, root: Object<'js>) -> Result<Recording<'js>, Error> {
         let session: Object<'js> = self.record.call((root.clone(),))?;
@@ -63,17 +53,6 @@ impl<'js> Recorder<'js> {
             state: session.get("state")?,
             unwrap: session.get("unwrap")?,
             session,
-        })
-    }
-}
-
-impl SavedRecorder {
-    /// Restores the saved functions.
-    pub(crate) fn restore<'js>(&self, ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
-        Ok(Recorder {
-            record: self.record.clone().restore(ctx)?,
-            count: self.count.clone().restore(ctx)?,
-            apply: self.apply.clone().restore(ctx)?,
         })
     }
 }
