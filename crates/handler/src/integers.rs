@@ -9,8 +9,9 @@ use super::path::Step;
 use jsonschema::{Keyword, ValidationError};
 use quokka_core::CollectTree;
 use regex::Regex;
-use serde_json::{Map, Number, Value};
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
+use std::slice;
 
 /// The formats, with the minimum and maximum of each.
 const FORMATS: [(&str, i128, i128); 2] =
@@ -31,10 +32,6 @@ impl Format {
     }
 }
 
-fn integer(number: &Number) -> Option<i128> {
-    number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from))
-}
-
 impl<'i> Keyword<'i> for Format {
     fn validate(&self, instance: &'i Value) -> Result<(), ValidationError<'i>> {
         match self.0 {
@@ -49,27 +46,32 @@ impl<'i> Keyword<'i> for Format {
         let (Some((_, least, most)), Value::Number(number)) = (self.0, instance) else {
             return true;
         };
-        integer(number).is_some_and(|integer| (*least..=*most).contains(&integer))
+        number.as_i128().is_some_and(|integer| (*least..=*most).contains(&integer))
     }
 }
 
 /// The subschemas that lead to 64-bit integers.
 #[derive(Debug)]
 pub struct Integers {
+    /// The schema itself comes first.
     parts: Vec<Part>,
-    root: Vec<usize>,
+    /// For each part, those that apply to the same location and lead to such an integer. Each list
+    /// is closed under `$ref`, `allOf` and similar keywords.
+    applicable: Vec<Vec<usize>>,
 }
 
-/// A subschema, reduced to what applies to its fields and elements. Each list is closed under
-/// `$ref`, `allOf` and similar keywords.
+/// A subschema, with the indexes of its direct children.
 #[derive(Debug, Default)]
 struct Part {
     is_big: bool,
-    properties: BTreeMap<String, Vec<usize>>,
-    patterns: Vec<(Regex, Vec<usize>)>,
+    /// Subschemas that apply to the same location.
+    same_value: Vec<usize>,
+    properties: BTreeMap<String, usize>,
+    /// A pattern that cannot be compiled matches no field.
+    patterns: Vec<(Option<Regex>, usize)>,
     /// For fields that match neither `properties` nor `patternProperties`.
     other_members: Vec<usize>,
-    prefix_items: Vec<Vec<usize>>,
+    prefix_items: Vec<usize>,
     /// For elements after those of `prefixItems`.
     other_items: Vec<usize>,
     /// For every element.
@@ -90,48 +92,29 @@ impl Integers {
     /// supported: a pointer (`#/$defs/cents`) or an anchor (`#cents`).
     pub fn of(schema: &Value) -> Result<Option<Integers>, String> {
         let mut reading =
-            Reading { schema, known: BTreeMap::new(), raw: Vec::new(), unknown_reference: None };
-        let root = reading.part(schema);
-        let raw = reading.raw;
-        let unknown_reference = reading.unknown_reference;
-        let all: Vec<Vec<usize>> = (0..raw.len()).map(|part| with_same_value(&raw, part)).collect();
-        let leads = leading(&raw, &all);
-        let set = |part: &usize| {
-            all[*part].iter().copied().filter(|part| leads[*part]).collect::<Vec<usize>>()
-        };
-        let parts = raw.iter().map(|part| Part {
-            is_big: part.is_big,
-            properties: part
-                .properties
-                .iter()
-                .map(|(name, part)| (name.clone(), set(part)))
-                .collect_tree(),
-            patterns: part
-                .patterns
-                .iter()
-                .filter_map(|(pattern, part)| Some((Regex::new(pattern).ok()?, set(part))))
-                .collect(),
-            other_members: part.other_members.iter().flat_map(set).collect(),
-            prefix_items: part.prefix_items.iter().map(set).collect(),
-            other_items: part.other_items.iter().flat_map(set).collect(),
-            all_items: part.all_items.iter().flat_map(set).collect(),
-        });
-        let integers = Integers { root: set(&root), parts: parts.collect() };
+            Reading { schema, known: BTreeMap::new(), parts: Vec::new(), unknown_reference: None };
+        reading.part(schema);
+        let Reading { parts, unknown_reference, .. } = reading;
+        let mut applicable: Vec<Vec<usize>> =
+            (0..parts.len()).map(|part| with_same_value(&parts, part)).collect();
+        let leads = leading(&parts, &applicable);
+        applicable.iter_mut().for_each(|list| list.retain(|part| leads[*part]));
         match unknown_reference {
-            Some(reference) if raw.iter().any(|part| part.is_big) => Err(reference),
-            _ if integers.root.is_empty() => Ok(None),
-            _ => Ok(Some(integers)),
+            Some(reference) if parts.iter().any(|part| part.is_big) => Err(reference),
+            _ if applicable[0].is_empty() => Ok(None),
+            _ => Ok(Some(Integers { parts, applicable })),
         }
     }
 
     /// Whether the type of any array element depends on its index.
     pub fn are_positional(&self) -> bool {
-        self.parts.iter().any(|part| part.prefix_items.iter().any(|element| !element.is_empty()))
+        let mut elements = self.parts.iter().flat_map(|part| &part.prefix_items);
+        elements.any(|element| !self.applicable[*element].is_empty())
     }
 
     /// The root of a document.
     pub fn root(&self) -> SchemaNode<'_> {
-        SchemaNode { integers: self, parts: self.root.clone() }
+        SchemaNode { integers: self, parts: self.applicable[0].clone() }
     }
 
     /// The location at a path.
@@ -143,7 +126,7 @@ impl Integers {
     }
 }
 
-impl SchemaNode<'_> {
+impl<'a> SchemaNode<'a> {
     /// Whether an integer here is a `BigInt`.
     pub fn is_big(&self) -> bool {
         self.parts.iter().any(|part| self.integers.parts[*part].is_big)
@@ -156,68 +139,50 @@ impl SchemaNode<'_> {
 
     /// The location of the field with this name.
     pub fn member(&self, name: &str) -> Self {
-        let mut parts = Vec::new();
-        for part in self.parts.iter().map(|part| &self.integers.parts[*part]) {
-            let named = part.properties.get(name);
-            let mut is_named = named.is_some();
-            parts.extend(named.into_iter().flatten());
-            for (_, matching) in part.patterns.iter().filter(|(it, _)| it.is_match(name)) {
-                is_named = true;
-                parts.extend(matching);
-            }
-            if !is_named {
-                parts.extend(&part.other_members);
-            }
-        }
-        self.with(parts)
+        self.below(|part| {
+            let patterns = part.patterns.iter();
+            let matching =
+                patterns.filter_map(|(it, child)| it.as_ref()?.is_match(name).then_some(child));
+            let mut named = part.properties.get(name).into_iter().chain(matching).peekable();
+            let others = if named.peek().is_none() { &part.other_members[..] } else { &[] };
+            named.chain(others)
+        })
     }
 
     /// The location of any field that is not listed in `properties`.
     pub fn unnamed_members(&self) -> Self {
-        let mut parts = Vec::new();
-        for part in self.parts.iter().map(|part| &self.integers.parts[*part]) {
-            parts.extend(part.patterns.iter().flat_map(|(_, parts)| parts));
-            parts.extend(&part.other_members);
-        }
-        self.with(parts)
+        self.below(|part| {
+            let patterns = part.patterns.iter().filter(|(pattern, _)| pattern.is_some());
+            patterns.map(|(_, child)| child).chain(&part.other_members)
+        })
     }
 
     /// The location of the element at this index.
     pub fn element(&self, index: usize) -> Self {
-        let mut parts = Vec::new();
-        for part in self.parts.iter().map(|part| &self.integers.parts[*part]) {
-            parts.extend(part.prefix_items.get(index).unwrap_or(&part.other_items));
-            parts.extend(&part.all_items);
-        }
-        self.with(parts)
+        self.below(|part| {
+            let own = part.prefix_items.get(index).map_or(&part.other_items[..], slice::from_ref);
+            own.iter().chain(&part.all_items)
+        })
     }
 
-    fn with(&self, mut parts: Vec<usize>) -> Self {
+    /// The location to which these children of its parts apply.
+    fn below<I: Iterator<Item = &'a usize>>(&self, children: impl Fn(&'a Part) -> I) -> Self {
+        let integers = self.integers;
+        let mut parts = Vec::new();
+        for child in self.parts.iter().flat_map(|part| children(&integers.parts[*part])) {
+            parts.extend(&integers.applicable[*child]);
+        }
         parts.sort_unstable();
         parts.dedup();
-        SchemaNode { integers: self.integers, parts }
+        SchemaNode { integers, parts }
     }
-}
-
-/// A subschema as parsed, with the indexes of its direct children.
-#[derive(Debug, Default)]
-struct Raw {
-    is_big: bool,
-    /// Subschemas that apply to the same location.
-    same_value: Vec<usize>,
-    properties: BTreeMap<String, usize>,
-    patterns: Vec<(String, usize)>,
-    other_members: Vec<usize>,
-    prefix_items: Vec<usize>,
-    other_items: Vec<usize>,
-    all_items: Vec<usize>,
 }
 
 struct Reading<'a> {
     schema: &'a Value,
     /// The index of each visited subschema, by address.
     known: BTreeMap<*const Value, usize>,
-    raw: Vec<Raw>,
+    parts: Vec<Part>,
     unknown_reference: Option<String>,
 }
 
@@ -226,48 +191,45 @@ impl<'a> Reading<'a> {
         if let Some(number) = self.known.get(&std::ptr::from_ref(value)) {
             return *number;
         }
-        let number = self.raw.len();
+        let number = self.parts.len();
         self.known.insert(value, number);
-        self.raw.push(Raw::default());
+        self.parts.push(Part::default());
         if let Some(keywords) = value.as_object() {
-            self.raw[number] = self.read(keywords);
+            self.parts[number] = self.read(keywords);
         }
         number
     }
 
-    fn read(&mut self, keywords: &'a Map<String, Value>) -> Raw {
-        let mut raw = Raw {
-            is_big: keywords.get("format").and_then(Value::as_str).and_then(range).is_some(),
-            ..Raw::default()
-        };
+    fn read(&mut self, keywords: &'a Map<String, Value>) -> Part {
+        let is_big = keywords.get("format").and_then(Value::as_str).and_then(range).is_some();
+        let mut part = Part { is_big, ..Part::default() };
         for (keyword, value) in keywords {
             match keyword.as_str() {
                 "$ref" | "$dynamicRef" => {
                     match value.as_str().and_then(|reference| follow(self.schema, reference)) {
-                        Some(target) => {
-                            let target = self.part(target);
-                            raw.same_value.push(target);
-                        }
+                        Some(target) => part.same_value.push(self.part(target)),
                         None => self.unknown_reference = Some(value.to_string()),
                     }
                 }
-                "allOf" | "anyOf" | "oneOf" => raw.same_value.extend(self.list(value)),
-                "if" | "then" | "else" => raw.same_value.push(self.part(value)),
-                "dependentSchemas" => raw.same_value.extend(
-                    value.as_object().into_iter().flat_map(Map::values).map(|part| self.part(part)),
-                ),
-                "properties" => raw.properties = self.named(value).collect_tree(),
-                "patternProperties" => raw.patterns = self.named(value).collect(),
-                "additionalProperties" | "unevaluatedProperties" => {
-                    raw.other_members.push(self.part(value))
+                "allOf" | "anyOf" | "oneOf" => part.same_value.extend(self.list(value)),
+                "if" | "then" | "else" => part.same_value.push(self.part(value)),
+                "dependentSchemas" => part.same_value.extend(self.named(value).map(|(_, it)| it)),
+                "properties" => part.properties = self.named(value).collect_tree(),
+                "patternProperties" => {
+                    let compile =
+                        |(pattern, child): (String, _)| (Regex::new(&pattern).ok(), child);
+                    part.patterns = self.named(value).map(compile).collect();
                 }
-                "prefixItems" => raw.prefix_items = self.list(value).collect(),
-                "items" | "unevaluatedItems" => raw.other_items.push(self.part(value)),
-                "contains" => raw.all_items.push(self.part(value)),
+                "additionalProperties" | "unevaluatedProperties" => {
+                    part.other_members.push(self.part(value))
+                }
+                "prefixItems" => part.prefix_items = self.list(value).collect(),
+                "items" | "unevaluatedItems" => part.other_items.push(self.part(value)),
+                "contains" => part.all_items.push(self.part(value)),
                 _ => {}
             }
         }
-        raw
+        part
     }
 
     fn list(&mut self, value: &'a Value) -> impl Iterator<Item = usize> + use<'_, 'a> {
@@ -293,13 +255,7 @@ pub fn follow<'a>(schema: &'a Value, reference: &str) -> Option<&'a Value> {
 /// Finds the subschema with this anchor.
 fn anchored<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     match value {
-        Value::Object(members)
-            if ["$anchor", "$dynamicAnchor"]
-                .iter()
-                .any(|key| members.get(*key).and_then(Value::as_str) == Some(name)) =>
-        {
-            Some(value)
-        }
+        _ if value["$anchor"] == name || value["$dynamicAnchor"] == name => Some(value),
         Value::Object(members) => members.values().find_map(|member| anchored(member, name)),
         Value::Array(elements) => elements.iter().find_map(|element| anchored(element, name)),
         _ => None,
@@ -307,11 +263,11 @@ fn anchored<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
 }
 
 /// A subschema and, transitively, all that apply to the same location.
-fn with_same_value(raw: &[Raw], part: usize) -> Vec<usize> {
+fn with_same_value(parts: &[Part], part: usize) -> Vec<usize> {
     let mut found = vec![part];
     let mut at = 0;
     while let Some(part) = found.get(at) {
-        for next in &raw[*part].same_value {
+        for next in &parts[*part].same_value {
             if !found.contains(next) {
                 found.push(*next);
             }
@@ -322,23 +278,20 @@ fn with_same_value(raw: &[Raw], part: usize) -> Vec<usize> {
 }
 
 /// For each subschema, whether a 64-bit format is reachable from it.
-fn leading(raw: &[Raw], all: &[Vec<usize>]) -> Vec<bool> {
-    let mut leads: Vec<bool> = raw.iter().map(|part| part.is_big).collect();
+fn leading(parts: &[Part], all: &[Vec<usize>]) -> Vec<bool> {
+    let mut leads: Vec<bool> = parts.iter().map(|part| part.is_big).collect();
+    let reaches = |part: &Part, leads: &[bool]| {
+        let named = part.properties.values().chain(part.patterns.iter().map(|(_, part)| part));
+        let below = named
+            .chain(&part.other_members)
+            .chain(&part.prefix_items)
+            .chain(&part.other_items)
+            .chain(&part.all_items);
+        below.flat_map(|part| &all[*part]).any(|part| leads[*part])
+    };
     loop {
-        let reaches = |part: &Raw, leads: &[bool]| {
-            let named = part.properties.values().chain(part.patterns.iter().map(|(_, part)| part));
-            let below = named
-                .chain(&part.other_members)
-                .chain(&part.prefix_items)
-                .chain(&part.other_items)
-                .chain(&part.all_items);
-            below.flat_map(|part| &all[*part]).any(|part| leads[*part])
-        };
-        let next: Vec<bool> = raw
-            .iter()
-            .zip(&leads)
-            .map(|(part, is_known)| *is_known || reaches(part, &leads))
-            .collect();
+        let leads_now = |(part, is_known): (&Part, &bool)| *is_known || reaches(part, &leads);
+        let next: Vec<bool> = parts.iter().zip(&leads).map(leads_now).collect();
         if next == leads {
             return leads;
         }
