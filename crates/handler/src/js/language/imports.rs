@@ -98,9 +98,9 @@ impl Loader for Imports {
         name: &str,
         _: Option<ImportAttributes<'js>>,
     ) -> Result<rquickjs::Module<'js, Declared>, Error> {
-        if let Some(built_in) = BuiltIn::named(name) {
+        if BuiltIn::named(name).is_some() {
             self.found.borrow_mut().insert(name.to_owned());
-            return built_in.declare(ctx, name);
+            return rquickjs::Module::declare_def::<BuiltIn, _>(ctx.clone(), name);
         }
         let source = self.source(name)?;
         self.found.borrow_mut().insert(name.to_owned());

@@ -1,7 +1,7 @@
 //! The names and exports of the built-in modules.
 
 use super::{crypto, time};
-use rquickjs::module::{Declarations, Declared, Exports, ModuleDef};
+use rquickjs::module::{Declarations, Exports, ModuleDef};
 use rquickjs::{Ctx, Error, Function, Module, Object};
 
 /// A module that the host implements.
@@ -29,18 +29,6 @@ impl BuiltIn {
         }
     }
 
-    /// Declares it to the engine under its specifier.
-    pub(crate) fn declare<'js>(
-        self,
-        ctx: &Ctx<'js>,
-        name: &str,
-    ) -> Result<Module<'js, Declared>, Error> {
-        match self {
-            BuiltIn::Time => Module::declare_def::<Time, _>(ctx.clone(), name),
-            BuiltIn::Crypto => Module::declare_def::<Crypto, _>(ctx.clone(), name),
-        }
-    }
-
     /// Creates its exports, deeply frozen.
     pub(crate) fn exports<'js>(self, ctx: &Ctx<'js>) -> Result<Object<'js>, Error> {
         let functions = match self {
@@ -57,39 +45,24 @@ impl BuiltIn {
         freeze.call((exports,))
     }
 
-    fn declare_names(self, declarations: &Declarations<'_>) -> Result<(), Error> {
-        self.names().iter().try_for_each(|name| declarations.declare(*name).map(drop))
+    fn of(module: &Module<'_>) -> Result<BuiltIn, Error> {
+        BuiltIn::named(&module.name::<String>()?).ok_or(Error::Unknown)
+    }
+}
+
+/// Defines the module under whose specifier it is declared.
+impl ModuleDef for BuiltIn {
+    fn declare(declarations: &Declarations<'_>) -> Result<(), Error> {
+        let names = BuiltIn::of(declarations.module())?.names();
+        names.iter().try_for_each(|name| declarations.declare(*name).map(drop))
     }
 
-    fn export<'js>(self, ctx: &Ctx<'js>, exports: &Exports<'js>) -> Result<(), Error> {
-        let functions = self.exports(ctx)?;
-        for name in self.names() {
+    fn evaluate<'js>(ctx: &Ctx<'js>, exports: &Exports<'js>) -> Result<(), Error> {
+        let built_in = BuiltIn::of(exports.module())?;
+        let functions = built_in.exports(ctx)?;
+        for name in built_in.names() {
             exports.export(*name, functions.get::<_, Function<'js>>(*name)?)?;
         }
         Ok(())
-    }
-}
-
-struct Time;
-
-impl ModuleDef for Time {
-    fn declare(declarations: &Declarations<'_>) -> Result<(), Error> {
-        BuiltIn::Time.declare_names(declarations)
-    }
-
-    fn evaluate<'js>(ctx: &Ctx<'js>, exports: &Exports<'js>) -> Result<(), Error> {
-        BuiltIn::Time.export(ctx, exports)
-    }
-}
-
-struct Crypto;
-
-impl ModuleDef for Crypto {
-    fn declare(declarations: &Declarations<'_>) -> Result<(), Error> {
-        BuiltIn::Crypto.declare_names(declarations)
-    }
-
-    fn evaluate<'js>(ctx: &Ctx<'js>, exports: &Exports<'js>) -> Result<(), Error> {
-        BuiltIn::Crypto.export(ctx, exports)
     }
 }
