@@ -243,27 +243,27 @@ impl std::fmt::Display for Problem {
     }
 }
 
-/// What follows a frame.
+/// What follows a frame. A header has the discriminant, which [`End::read`] must know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
     /// More frames follow.
-    More,
+    More = 0,
     /// The response is complete, and the process waits for the next message.
-    Done,
+    Done = 1,
     /// The process must be replaced. The remaining items were not started.
-    NeedsNewProcess,
+    NeedsNewProcess = 2,
     /// The next item exceeded its time limit and could not be interrupted. The process has exited.
-    Overran,
+    Overran = 3,
     /// A resident state that the batch refers to is missing. Nothing has run, and the process waits
     /// for the next message.
-    Missing,
+    Missing = 4,
     /// The remaining transactions were not started, for lack of time or room. The process waits for
     /// the next message.
-    Paused,
+    Paused = 5,
     /// The next transaction is too slow to run with others. The process waits for the next message.
-    Stuck,
+    Stuck = 6,
     /// The last item is a request, and the process waits for the message that responds to it.
-    Waits,
+    Waits = 7,
 }
 
 /// The size of a frame header: the length of the rest, the [`End`], and the number of items.
@@ -274,16 +274,7 @@ impl End {
     pub(crate) fn header(self, items: u32, bytes: usize) -> [u8; HEADER] {
         let mut header = [0; HEADER];
         header[..4].copy_from_slice(&(bytes as u32).to_le_bytes());
-        header[4] = match self {
-            End::More => 0,
-            End::Done => 1,
-            End::NeedsNewProcess => 2,
-            End::Overran => 3,
-            End::Missing => 4,
-            End::Paused => 5,
-            End::Stuck => 6,
-            End::Waits => 7,
-        };
+        header[4] = self as u8;
         header[5..].copy_from_slice(&items.to_le_bytes());
         header
     }
