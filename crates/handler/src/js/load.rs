@@ -177,7 +177,7 @@ async fn first_worker(start: &Start) -> Result<(Worker, Vec<Report>, End), LoadE
         warn!(file, reason, "a file ends the process that loads it");
         let message = "loading this file ends the handler process: its code, or code that it \
                        imports, is nested too deeply or needs too much memory";
-        LoadError::Sources(vec![Problem { file: suspect, place: None, message: message.into() }])
+        LoadError::Sources(vec![Problem::new(&suspect, message)])
     })
 }
 
@@ -245,7 +245,7 @@ fn ignored_files(sources: &Sources, needed: &BTreeMap<String, String>) -> Vec<Pr
             true => format!("is not served, because {name}.js takes precedence"),
             false => "is not served, because it has no `export const commands`".into(),
         };
-        found.push(Problem { file: file.clone(), place: None, message });
+        found.push(Problem::new(file, message));
     }
     found
 }

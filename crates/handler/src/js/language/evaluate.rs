@@ -33,14 +33,11 @@ impl Evaluated<'_> {
     /// The functions that re-evaluate the module, or the reason why that is not possible.
     fn forms(&self, file: &str, files: &BTreeMap<String, String>) -> Result<Forms, Problem> {
         if self.has_waited {
-            return Err(slow(file, "it uses top-level await"));
+            return Err(Problem::new(file, "it uses top-level await"));
         }
-        Forms::make(files, file, &self.names).map_err(|(file, message)| slow(&file, &message))
+        Forms::make(files, file, &self.names)
+            .map_err(|(file, message)| Problem::new(&file, message))
     }
-}
-
-fn slow(file: &str, message: &str) -> Problem {
-    Problem { file: file.to_owned(), place: None, message: message.to_owned() }
 }
 
 /// Compiles the functions that re-evaluate a module, if it may keep state between commands. The
@@ -63,12 +60,13 @@ pub(super) fn prepare<'js>(
     {
         match compile(ctx, found, prelude, untried) {
             Ok(_) if runtime::has_jobs(ctx) => {
-                forms = Rc::new(Err(slow(&file, "its top level waits for a promise")))
+                forms = Rc::new(Err(Problem::new(&file, "its top level waits for a promise")))
             }
             Ok(array) => functions = Some(Persistent::save(ctx, array)),
             Err(error) => {
                 let Explained { message, .. } = explain(error, &ctx.catch(), from.files());
-                forms = Rc::new(Err(slow(&file, &format!("re-evaluating it fails: {message}"))));
+                let message = format!("re-evaluating it fails: {message}");
+                forms = Rc::new(Err(Problem::new(&file, message)));
             }
         }
     }
@@ -120,7 +118,7 @@ pub(super) fn evaluate<'js>(
         }
         vec![match location {
             Some((file, line, column)) => Problem { file, place: Some((line, column)), message },
-            None => Problem { file: file.to_owned(), place: None, message },
+            None => Problem::new(file, message),
         }]
     };
     let source = imports.source(file).map_err(thrown)?;
@@ -131,13 +129,12 @@ pub(super) fn evaluate<'js>(
     match promise.state() {
         PromiseState::Resolved => {}
         PromiseState::Rejected => {
-            return Err(thrown(
-                promise.result::<Value<'js>>().and_then(Result::err).unwrap_or(Error::Unknown),
-            ));
+            let error = promise.result::<Value<'js>>().and_then(Result::err);
+            return Err(thrown(error.unwrap_or(Error::Unknown)));
         }
         PromiseState::Pending => {
-            let message = "a top-level await in the module never completes".to_owned();
-            return Err(vec![Problem { file: file.to_owned(), place: None, message }]);
+            let message = "a top-level await in the module never completes";
+            return Err(vec![Problem::new(file, message)]);
         }
     }
     let namespace = module.namespace().map_err(thrown)?;
@@ -167,7 +164,7 @@ fn type_imported_as_value(
     let (name, _) = missing.strip_suffix(".ts'")?.split_once('\'')?;
     let place = locate(files.get(file)?, &["import", name]);
     let message = format!("{message}; if it is a type, use `import type {{ {name} }}`");
-    Some(Problem { file: file.to_owned(), place, message })
+    Some(Problem::at(file, place, message))
 }
 
 /// The names that a module exports.

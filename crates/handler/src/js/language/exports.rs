@@ -187,11 +187,7 @@ impl<'js> Reader<'_, 'js> {
         } else {
             format!("{}: {message}", path.join("."))
         };
-        self.problems.push(Problem {
-            file: self.file.to_owned(),
-            place: locate(self.source, path),
-            message,
-        });
+        self.problems.push(Problem::at(self.file, locate(self.source, path), message));
     }
 
     fn unknown(&mut self, path: &[&str], what: &str, known: &[&str]) {
@@ -445,11 +441,7 @@ impl<'js> Reader<'_, 'js> {
                     path.iter().copied().chain(steps.iter().map(|step| &**step)).collect();
                 let at = if pointer.is_empty() { String::new() } else { format!(" at {pointer}") };
                 let message = format!("{}: invalid JSON Schema{at}: {message}", path.join("."));
-                self.problems.push(Problem {
-                    file: self.file.to_owned(),
-                    place: locate(self.source, &words),
-                    message,
-                });
+                self.problems.push(Problem::at(self.file, locate(self.source, &words), message));
                 None
             }
         }

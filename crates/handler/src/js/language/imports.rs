@@ -27,11 +27,9 @@ impl Scripts {
             begin(file);
             match typescript::strip(text) {
                 Ok(stripped) => *text = stripped,
-                Err((at, message)) => problems.push(Problem {
-                    file: file.clone(),
-                    place: location_of(text, at),
-                    message,
-                }),
+                Err((at, message)) => {
+                    problems.push(Problem::at(file, location_of(text, at), message))
+                }
             }
         }
         Scripts { files: Rc::new(files), problems: Rc::new(problems) }
@@ -84,8 +82,7 @@ impl Resolver for Imports {
         };
         resolved.map_err(|message| {
             let place = self.files.get(base).and_then(|source| locate(source, &[name]));
-            *self.refused.borrow_mut() =
-                Some(Problem { file: base.to_owned(), place, message: message.clone() });
+            *self.refused.borrow_mut() = Some(Problem::at(base, place, &message));
             Error::new_resolving_message(base, name, message)
         })
     }

@@ -63,18 +63,12 @@ pub(crate) fn find(
                     .find(&format!("{name}:"))
                     .filter(|at| source[*at..].contains(&text))
                     .unwrap_or(0);
-                Some((
-                    file,
-                    location_of(source, from + source[from..].find(&text)? + span.start as usize),
-                ))
+                let start = from + source[from..].find(&text)?;
+                Some((file, location_of(source, start + span.start as usize)))
             });
             let (file, place) = written.unwrap_or((module.file(), None));
             let code = span.source_text(&text).lines().next().unwrap_or_default();
-            found.push(Problem {
-                file: file.into(),
-                place,
-                message: format!("{name}: `{code}`: {reason}"),
-            });
+            found.push(Problem::at(file, place, format!("{name}: `{code}`: {reason}")));
         }
     }
     let is_own = |file: &String| file == module.file() || manifest.imports.contains(file);

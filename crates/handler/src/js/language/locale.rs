@@ -52,10 +52,8 @@ pub(super) fn find(file: &str, source: &str) -> Vec<Problem> {
     }
     let (allocator, mut calls) = (Allocator::default(), Calls(Vec::new()));
     calls.visit_program(&Parser::new(&allocator, source, SourceType::mjs()).parse().program);
-    let problem = |(at, method): (u32, &str)| Problem {
-        file: file.into(),
-        place: location_of(source, at as usize),
-        message: unsupported(method),
+    let problem = |(at, method): (u32, &str)| {
+        Problem::at(file, location_of(source, at as usize), unsupported(method))
     };
     calls.0.into_iter().map(problem).collect()
 }

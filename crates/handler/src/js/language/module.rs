@@ -79,9 +79,7 @@ impl Module {
         from: &LoadContext,
     ) -> Result<(Module, Manifest), Vec<Problem>> {
         let file = module_file(from.files(), entity_type.as_str());
-        let broken = |error: Error| {
-            vec![Problem { file: file.clone(), place: None, message: error.to_string() }]
-        };
+        let broken = |error: Error| vec![Problem::new(&file, error.to_string())];
         let memory = Memory::new(from.memory_limit);
         let runtime = Runtime::new_with_alloc(memory.allocator()).map_err(broken)?;
         runtime.set_max_stack_size(STACK_MAX);

@@ -65,7 +65,7 @@ impl Sources {
         let mut attempts = (0..ATTEMPTS_MAX).map(|_| Reading::of(directory, is_wanted));
         let Some(Reading { sources, problems, .. }) = attempts.find(Reading::is_current) else {
             let message = format!("the links in {} keep changing: try again", directory.display());
-            return Err(vec![problem("", message)]);
+            return Err(vec![Problem::new("", message)]);
         };
         Sources::with_modules(sources.files, problems, &directory.display().to_string())
     }
@@ -78,12 +78,12 @@ impl Sources {
         let is_source =
             |file: &&String| [".js", ".mjs", ".ts"].iter().any(|end| file.ends_with(end));
         let mut problems: Vec<Problem> = (files.keys().filter(|file| !is_source(file)))
-            .map(|file| problem(file, "only .js, .mjs and .ts files can be deployed".into()))
+            .map(|file| Problem::new(file, "only .js, .mjs and .ts files can be deployed"))
             .collect();
         let bytes: usize = files.values().map(String::len).sum();
         if bytes as u64 > BYTES_MAX {
             let message = format!("{directory} has more than {} MiB of sources", BYTES_MAX >> 20);
-            problems.push(problem("", message));
+            problems.push(Problem::new("", message));
         }
         if problems.is_empty() {
             Sources::with_modules(files, problems, directory)
@@ -114,15 +114,13 @@ impl Sources {
                     let better = EntityType::new(&name.to_snake_case());
                     let advice = better.map(|name| format!("; try {name}")).unwrap_or_default();
                     let message = format!("the file name is used as the entity type, but {error}");
-                    problems.push(problem(file, message + &advice));
+                    problems.push(Problem::new(file, message + &advice));
                 }
             }
         }
         if sources.modules.is_empty() && problems.is_empty() {
-            problems.push(problem(
-                "",
-                format!("{directory} contains no module (a file such as account.js)"),
-            ));
+            let message = format!("{directory} contains no module (a file such as account.js)");
+            problems.push(Problem::new("", message));
         }
         if problems.is_empty() { Ok(sources) } else { Err(problems) }
     }
@@ -211,10 +209,6 @@ fn quoted_paths(text: &str) -> impl Iterator<Item = &str> {
     text.split('"').flat_map(|part| part.split('\'')).filter(|quoted| quoted.starts_with('.'))
 }
 
-fn problem(file: &str, message: String) -> Problem {
-    Problem { file: file.to_owned(), place: None, message }
-}
-
 struct Reading {
     /// The directory, with links resolved.
     root: PathBuf,
@@ -279,9 +273,8 @@ impl Reading {
                 } else {
                     "the directory"
                 };
-                return self
-                    .problems
-                    .push(problem(below, format!("{what} cannot be read: {error}")));
+                let message = format!("{what} cannot be read: {error}");
+                return self.problems.push(Problem::new(below, message));
             }
         };
         for entry in entries {
@@ -295,12 +288,10 @@ impl Reading {
             let is_followed = is_link && self.note_link(directory, entry.path()) && follows_links;
             if is_followed || entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 if depth == DIRECTORY_DEPTH_MAX {
-                    self.problems.push(problem(
-                        &path,
-                        format!(
-                            "directories are nested more than {DIRECTORY_DEPTH_MAX} levels deep"
-                        ),
-                    ));
+                    let message = format!(
+                        "directories are nested more than {DIRECTORY_DEPTH_MAX} levels deep"
+                    );
+                    self.problems.push(Problem::new(&path, message));
                 } else {
                     self.directory(&entry.path(), &path, depth + 1, follows_links && !is_link);
                 }
@@ -355,44 +346,39 @@ impl Reading {
     /// Reads a file that may never be imported. If that fails, it is replaced by a stub that throws
     /// the error when it is imported. The stub can become part of a version hash.
     fn helper(&mut self, file: &Path, path: String) {
-        let before = self.problems.len();
-        self.file(file, path.clone());
-        if let Some(problem) = self.problems.drain(before..).next() {
-            let message = serde_json::Value::from(problem.message);
+        if let Err(message) = self.read(file, &path) {
+            let message = serde_json::Value::from(message);
             self.sources.files.insert(path, format!("throw new Error({message});"));
         }
     }
 
     fn file(&mut self, file: &Path, path: String) {
-        let text = match std::fs::metadata(file) {
-            Ok(metadata) if !metadata.is_file() => return,
-            Ok(_)
-                if !std::fs::canonicalize(file).is_ok_and(|file| file.starts_with(&self.root)) =>
-            {
-                Err("the link leads out of the folder".to_owned())
-            }
-            Ok(metadata) if metadata.len() > self.bytes_left => {
-                Err(format!("the sources take more than {BYTES_MAX} bytes"))
-            }
-            Ok(_) => {
-                std::fs::read(file).map_err(|error| format!("the file cannot be read: {error}"))
-            }
-            Err(error) => Err(format!("the file cannot be read: {error}")),
-        };
-        let text = text.and_then(|bytes| {
-            String::from_utf8(bytes)
-                .map_err(|error| format!("save it as UTF-8: {}", error.utf8_error()))
-        });
-        match text {
-            Ok(text) if text.contains('\0') => {
-                self.problems.push(problem(&path, "the file holds a zero byte".to_owned()))
-            }
-            Ok(text) => {
-                self.bytes_left = self.bytes_left.saturating_sub(text.len() as u64);
-                self.sources.files.insert(path, text);
-            }
-            Err(message) => self.problems.push(problem(&path, message)),
+        if let Err(message) = self.read(file, &path) {
+            self.problems.push(Problem::new(&path, message));
         }
+    }
+
+    /// Adds a file to the sources under `path`. Anything but a regular file is skipped.
+    fn read(&mut self, file: &Path, path: &str) -> Result<(), String> {
+        let unreadable = |error: std::io::Error| format!("the file cannot be read: {error}");
+        let metadata = std::fs::metadata(file).map_err(unreadable)?;
+        if !metadata.is_file() {
+            return Ok(());
+        }
+        if !std::fs::canonicalize(file).is_ok_and(|file| file.starts_with(&self.root)) {
+            return Err("the link leads out of the folder".into());
+        }
+        if metadata.len() > self.bytes_left {
+            return Err(format!("the sources take more than {BYTES_MAX} bytes"));
+        }
+        let text = String::from_utf8(std::fs::read(file).map_err(unreadable)?);
+        let text = text.map_err(|error| format!("save it as UTF-8: {}", error.utf8_error()))?;
+        if text.contains('\0') {
+            return Err("the file holds a zero byte".into());
+        }
+        self.bytes_left = self.bytes_left.saturating_sub(text.len() as u64);
+        self.sources.files.insert(path.to_owned(), text);
+        Ok(())
     }
 }
 

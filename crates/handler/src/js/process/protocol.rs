@@ -230,6 +230,18 @@ pub struct Problem {
     pub message: String,
 }
 
+impl Problem {
+    /// A problem of a file as a whole.
+    pub(crate) fn new(file: &str, message: impl Into<String>) -> Problem {
+        Problem::at(file, None, message)
+    }
+
+    /// A problem at a line and column, if they are known.
+    pub(crate) fn at(file: &str, place: Option<(u32, u32)>, message: impl Into<String>) -> Problem {
+        Problem { file: file.to_owned(), place, message: message.into() }
+    }
+}
+
 impl std::fmt::Display for Problem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.file)?;

@@ -37,7 +37,7 @@ pub(crate) fn find(
          removes the field: make the field optional, or use put"
     );
     let place = files.get(module.file()).and_then(|source| locate(source, &["required"]));
-    Some(Problem { file: module.file().into(), place, message })
+    Some(Problem::at(module.file(), place, message))
 }
 
 /// The paths of the fields that are both required and nullable. Arrays are not searched, because

@@ -36,10 +36,9 @@ pub(crate) fn find(files: &[(&String, &String)]) -> Vec<Problem> {
     cancelled.retain(|(name, ..)| {
         !names.set.contains(name) && !names.prefixes.iter().any(|it| name.starts_with(it))
     });
-    let problem = |(name, file, source, at): (String, &String, &String, u32)| Problem {
-        file: file.clone(),
-        place: location_of(source, at as usize),
-        message: format!("cancel({name:?}): no command of this type sets a task of that name"),
+    let problem = |(name, file, source, at): (String, &String, &String, u32)| {
+        let message = format!("cancel({name:?}): no command of this type sets a task of that name");
+        Problem::at(file, location_of(source, at as usize), message)
     };
     cancelled.into_iter().map(problem).collect()
 }
