@@ -75,10 +75,10 @@ fn serve(shared: &Arc<Shared>) -> Result<(), String> {
     if getppid().map(Pid::as_raw_nonzero).map(|pid| pid.get().unsigned_abs()) != Some(load.parent) {
         return Ok(());
     }
-    sandbox::limit_memory(load.memory_limit);
+    sandbox::limit_memory(load.settings.memory_limit);
     match sandbox::enter() {
         Ok(()) => {}
-        Err(error) if load.needs_filter => {
+        Err(error) if load.settings.needs_filter => {
             return Err(format!(
                 "cannot sandbox handlers on this system ({error}); to run them without a \
                  sandbox, set handlers.sandbox to \"optional\""

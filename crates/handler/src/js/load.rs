@@ -5,7 +5,7 @@ use super::large::residents;
 use super::options::Options;
 use super::process::pool::{Pool, Start, StartError, Worker};
 use super::process::protocol::{
-    self, DocumentCommand, End, Load, Manifest, Message, Problem, Report,
+    self, DocumentCommand, End, Load, Manifest, Message, Problem, Report, Settings,
 };
 use super::{documents, engine};
 use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, Texts, uses_graph};
@@ -87,10 +87,7 @@ fn start<'a>(
         let sources = sources.clone().with_built_in();
         let (needed, sources) = blocking(move || (sources.needed(), sources)).await?;
         let ignored_files = ignored_files(&sources, &needed);
-        let load = Load {
-            parent: std::process::id(),
-            files: needed,
-            modules: sources.modules.clone(),
+        let settings = Settings {
             time_limit: options.time_limit,
             memory_limit: options.memory_limit,
             needs_filter: options.needs_filter,
@@ -100,6 +97,8 @@ fn start<'a>(
             resident_min: options.resident_min,
             plain_after_useless: options.plain_after_useless,
         };
+        let modules = sources.modules.clone();
+        let load = Load { parent: std::process::id(), files: needed, modules, settings };
         let steps = load.steps();
         let load = blocking(move || protocol::frame(&Message::Load(load))).await?;
         // Processes start in a different directory, so make a relative path absolute. A bare name

@@ -16,7 +16,7 @@ impl Engine {
         keep: Keep,
         mut work: Work,
     ) -> Result<(), String> {
-        let (limits, mut is_first) = (Limits::new(&keep, &self.load), true);
+        let (limits, mut is_first) = (Limits::new(&keep, &self.load.settings), true);
         let end = loop {
             let Some(realm) = self.take_realm(module) else { break End::NeedsNewProcess };
             if std::mem::take(&mut is_first)

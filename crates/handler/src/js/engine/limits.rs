@@ -1,8 +1,7 @@
 //! How much of a realm resident states may take, and why a realm or its process cannot continue.
 
-use crate::js::language::context::LoadContext;
 use crate::js::large::residents;
-use crate::js::process::protocol::Keep;
+use crate::js::process::protocol::{Keep, Settings};
 
 /// Why a batch stopped running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,12 +29,12 @@ pub(super) struct Limits {
 
 impl Limits {
     /// The limits for a batch.
-    pub(super) fn new(keep: &Keep, load: &LoadContext) -> Limits {
-        let resident_min = if *keep == Keep::Nothing { usize::MAX } else { load.resident_min };
+    pub(super) fn new(keep: &Keep, settings: &Settings) -> Limits {
+        let resident_min = if *keep == Keep::Nothing { usize::MAX } else { settings.resident_min };
         Limits {
             resident_min,
-            bytes_max: residents::bytes_max(load.memory_limit()),
-            plain_next: load.plain_after_useless,
+            bytes_max: residents::bytes_max(settings.memory_limit),
+            plain_next: settings.plain_after_useless,
         }
     }
 }

@@ -64,7 +64,7 @@ impl Engine {
             let (module, report) = match loaded {
                 Ok((module, mut manifest)) => {
                     manifest.mistakes = lints::find(&module, &manifest, engine.load.files());
-                    if load.are_views {
+                    if load.settings.are_views {
                         let view =
                             module_file(&load.files, &format!("{VIEWS_DIRECTORY}{entity_type}"));
                         let source = engine.load.files().get(&view);
@@ -82,7 +82,7 @@ impl Engine {
             });
             shared.output().push(&Loading::Ends(Box::new(report)))?;
         }
-        shared.limit(load.time_limit);
+        shared.limit(load.settings.time_limit);
         shared.output().flush(End::Done);
         Ok(Rc::new(engine))
     }

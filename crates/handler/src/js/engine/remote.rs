@@ -23,7 +23,7 @@ impl Engine {
             return self.shared.output().flush(End::NeedsNewProcess);
         };
         realm.residents().clear();
-        let limits = Limits::new(&Keep::Nothing, &self.load);
+        let limits = Limits::new(&Keep::Nothing, &self.load.settings);
         let remote = Rc::new(Remote { engine: self.clone(), lines: RefCell::default() });
         let (outcome, stop) = self.run_with_calls(&realm, limits, work, remote.clone());
         if stop == Stop::Finished {

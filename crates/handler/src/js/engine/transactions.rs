@@ -32,7 +32,7 @@ impl Engine {
         let keep = if may_keep { Keep::Large(Vec::new()) } else { Keep::Nothing };
         let host = Rc::new(InProcess {
             engine: self.clone(),
-            limits: Limits::new(&keep, &self.load),
+            limits: Limits::new(&keep, &self.load.settings),
             stopwatch: Stopwatch::start(&sequence),
             cpu_time: cpu_time(),
             end: Cell::new(None),

@@ -80,10 +80,11 @@ impl Module {
     ) -> Result<(Module, Manifest), Vec<Problem>> {
         let file = module_file(from.files(), entity_type.as_str());
         let broken = |error: Error| vec![Problem::new(&file, error.to_string())];
-        let memory = Memory::new(from.memory_limit);
+        let settings = from.settings;
+        let memory = Memory::new(settings.memory_limit);
         let runtime = Runtime::new_with_alloc(memory.allocator()).map_err(broken)?;
         runtime.set_max_stack_size(STACK_MAX);
-        let host = Rc::new(Host::new(entity_type, from.random, from.are_views));
+        let host = Rc::new(Host::new(entity_type, settings.random, settings.are_views));
         let (shared, watched) = (from.shared.clone(), host.clone());
         runtime.set_interrupt_handler(Some(Box::new(move || {
             shared.is_overrun() || watched.is_halted()
@@ -99,7 +100,7 @@ impl Module {
             web::install(&ctx, &sources, host.clone()).map_err(broken)?;
             let scratch = Scratch::new(&ctx, &sources).map_err(broken)?;
             let prelude =
-                Prelude::run(&ctx, &host, &scratch, &sources, from.is_dev).map_err(broken)?;
+                Prelude::run(&ctx, &host, &scratch, &sources, settings.is_dev).map_err(broken)?;
             let evaluated = evaluate(&ctx, &file, &imports)?;
             let exports = exports::read(&evaluated.namespace, &file, from.files(), &prelude)?;
             let document_commands =
@@ -185,13 +186,13 @@ impl Module {
                 context,
                 host,
                 entity_type,
-                is_view: from.are_views,
+                is_view: settings.are_views,
                 file,
                 files,
                 is_used_up: Cell::new(false),
                 promises,
                 memory,
-                is_dev: from.is_dev,
+                is_dev: settings.is_dev,
             },
             manifest,
         ))

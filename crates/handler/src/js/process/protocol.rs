@@ -136,6 +136,13 @@ pub(crate) struct Load {
     pub files: BTreeMap<String, String>,
     /// The modules to load.
     pub modules: Vec<EntityType>,
+    /// How they run.
+    pub settings: Settings,
+}
+
+/// The settings of a process.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Settings {
     /// The CPU time limit per command.
     pub time_limit: Duration,
     /// The JavaScript memory limit, in bytes.

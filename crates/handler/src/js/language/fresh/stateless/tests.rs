@@ -5,7 +5,7 @@ use crate::RandomKey;
 use crate::js::language::context::LoadContext;
 use crate::js::language::module::Module;
 use crate::js::language::sources::Sources;
-use crate::js::process::protocol::Load;
+use crate::js::process::protocol::{Load, Settings};
 use crate::js::process::watchdog::Shared;
 use quokka_core::{CommandId, CommandName, EntityId, EntityType, LogIdentity};
 use rquickjs::{Array, Ctx, Value};
@@ -302,10 +302,7 @@ const FILES: &[(&str, &str)] = &[
 /// Loads a module, and returns the reason why it may keep state.
 fn load(name: &str, files: BTreeMap<String, String>) -> (Module, Option<String>) {
     let entity_type = EntityType::trusted(name);
-    let load = Load {
-        parent: 0,
-        files,
-        modules: vec![entity_type.clone()],
+    let settings = Settings {
         time_limit: Duration::from_secs(10),
         memory_limit: 64 << 20,
         needs_filter: false,
@@ -315,6 +312,7 @@ fn load(name: &str, files: BTreeMap<String, String>) -> (Module, Option<String>)
         is_dev: false,
         are_views: false,
     };
+    let load = Load { parent: 0, files, modules: vec![entity_type.clone()], settings };
     let shared = Arc::new(Shared::new(File::open("/dev/null").unwrap()));
     let context = LoadContext::new(&load, &shared);
     let loaded = Module::load(&entity_type, &context);
