@@ -48,8 +48,8 @@ impl Caller {
         if session.shared.is_overrun() {
             return Ok(None);
         }
-        self.calls.log(self.realm.host().take_lines());
-        self.realm.host().hold_lines();
+        self.calls.log(self.realm.host.take_lines());
+        self.realm.host.hold_lines();
         let Some(reply) = session.shared.during_call(|| self.calls.call(request)) else {
             return Ok(None);
         };
@@ -108,7 +108,7 @@ impl<'js> Session<'_, 'js> {
             None => Rc::new(NoCallees),
         };
         let promises = self.module.promises();
-        let (returned, is_halted) = self.module.host().with_callees(callees, || {
+        let (returned, is_halted) = self.module.host.with_callees(callees, || {
             arguments.push_arg(true)?;
             arguments.apply(&self.prelude.invoke)
         });
@@ -194,7 +194,7 @@ impl<'js> Session<'_, 'js> {
     pub(super) fn log(&self, lines: Vec<String>) {
         match &self.caller {
             Some(caller) => caller.calls.log(lines),
-            None => lines.iter().for_each(|line| self.module.host().print(line)),
+            None => lines.iter().for_each(|line| self.module.host.print(line)),
         }
     }
 }

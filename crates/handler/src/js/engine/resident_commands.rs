@@ -156,11 +156,11 @@ impl<'js> Session<'_, 'js> {
             .recorder(self.ctx)
             .and_then(|recorder| Ok((recorder.record(root)?, recorder)));
         let (recording, recorder) = begun.map_err(|error| self.engine_failure(error))?;
-        self.module.host().hold_lines();
+        self.module.host.hold_lines();
         self.unwrap = Some(recording.unwrap.clone());
         let mut decided = self.decide_recorded(call, command, &recording, len);
         self.unwrap = None;
-        let lines = self.module.host().take_lines();
+        let lines = self.module.host.take_lines();
         if self.stop == Stop::Retry {
             return Err(self.retry());
         }
@@ -201,7 +201,7 @@ impl<'js> Session<'_, 'js> {
     fn start_again(&self) -> Option<Decision> {
         if let Some(transaction) = self.transaction() {
             transaction.restart();
-            self.module.host().hold_lines();
+            self.module.host.hold_lines();
         }
         None
     }

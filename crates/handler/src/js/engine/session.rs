@@ -117,7 +117,7 @@ impl Execute for Session<'_, '_> {
     }
 
     fn has_expiry(&self) -> bool {
-        self.module.has_expiry
+        self.module.declared.lifetime.expires
     }
 
     fn expires(&mut self, state: &Json) -> Result<Json, Failure> {
@@ -135,7 +135,7 @@ impl Execute for Session<'_, '_> {
     }
 
     fn unique(&mut self, state: &Json) -> Result<Vec<UniqueValue>, Failure> {
-        if self.module.unique().is_empty() {
+        if self.module.declared.unique.is_empty() {
             return Ok(Vec::new());
         }
         self.within_limits(|session| {
@@ -157,7 +157,7 @@ impl Engine {
         limits: Limits,
         run: impl FnOnce(&mut Session<'_, '_>) -> T,
     ) -> Result<T, String> {
-        realm.context().with(|ctx| {
+        realm.context.with(|ctx| {
             runtime::reset_stack(&ctx);
             let session = Session::new(&ctx, realm, self, limits);
             let mut session = session.map_err(|error| error.to_string())?;
@@ -195,8 +195,8 @@ impl<'a, 'js> Session<'a, 'js> {
             return Ok(None);
         };
         let command = &work.tasks[work.done].command;
-        if !self.module.is_view() && self.module.command(command).is_some() {
-            cpu::charge(self.module.entity_type(), command);
+        if !self.module.settings.are_views && self.module.command(command).is_some() {
+            cpu::charge(&self.module.entity_type, command);
         }
         (self.bytes_max, self.has_changed_resident) = (work.row_bytes_max, false);
         let outcome = work.run_next(self).filter(|_| self.stop != Stop::Retry);
@@ -209,12 +209,12 @@ impl<'a, 'js> Session<'a, 'js> {
         run: impl FnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         self.shared.begin();
-        self.module.memory().forget();
+        self.module.memory.forget();
         if self.caller.is_some() {
-            self.module.host().hold_lines();
+            self.module.host.hold_lines();
         }
         let decided = run(self);
-        self.log(self.module.host().take_lines());
+        self.log(self.module.host.take_lines());
         // A handler that finishes after its time limit is treated as if it had been interrupted.
         let decided = if self.shared.is_overrun() && !self.has_changed_resident {
             Err(self.overrun())
@@ -230,7 +230,7 @@ impl<'a, 'js> Session<'a, 'js> {
 
     /// The module's exports and a parsed state, for `reshape` and `unique` functions.
     fn without_command(&mut self, state: &Json) -> Result<(Object<'js>, Value<'js>), Failure> {
-        self.module.host().rest();
+        self.module.host.rest();
         let exports = self.module.exports(self.ctx, &self.prelude.renew);
         let exports = exports.map_err(|error| self.engine_failure(error))?;
         Ok((exports, self.read_state(state)?))
@@ -271,7 +271,7 @@ impl<'a, 'js> Session<'a, 'js> {
         resident: Option<Object<'js>>,
     ) -> Result<Decision, Failure> {
         // Ignore allocation failures from an earlier, recorded run.
-        self.module.memory().forget();
+        self.module.memory.forget();
         let text = match (call.state.text(), resident) {
             (Some(text), _) => text.clone(),
             (None, Some(root)) => self.text(root)?,
@@ -327,7 +327,7 @@ impl<'a, 'js> Session<'a, 'js> {
         let writes = |name: &CommandName| self.module.command(name).is_some_and(|one| !one.reads);
         Requested { named, unnamed, cancels_all: accepted.cancels_all }
             .into_field(
-                (self.module.entity_type(), call.entity_id),
+                (&self.module.entity_type, call.entity_id),
                 call.command_id,
                 call.now,
                 writes,
@@ -354,7 +354,7 @@ impl<'a, 'js> Session<'a, 'js> {
 
     fn unique_functions(&self, exports: &Object<'js>) -> Result<Vec<Value<'js>>, Error> {
         let function = |name: &String| exports.get::<_, Object<'js>>("unique")?.get(name.as_str());
-        self.module.unique().iter().map(function).collect()
+        self.module.declared.unique.keys().map(function).collect()
     }
 
     /// Applies the `unique` functions to a state.
@@ -364,8 +364,8 @@ impl<'a, 'js> Session<'a, 'js> {
         state: &Value<'js>,
     ) -> Result<Vec<Json>, Failure> {
         let mut values = Vec::with_capacity(functions.len());
-        for (function, name) in functions.iter().zip(self.module.unique()) {
-            self.module.host().rest();
+        for (function, name) in functions.iter().zip(self.module.declared.unique.keys()) {
+            self.module.host.rest();
             let value = self.prelude.unique.call((function.clone(), state.clone()));
             let value = value.map_err(|error| self.engine_failure(error))?;
             values.push(self.write(value, Document::State).map_err(|failure| match failure {
@@ -381,7 +381,7 @@ impl<'a, 'js> Session<'a, 'js> {
     }
 
     fn hashed(&self, values: Option<&Vec<Json>>) -> Vec<UniqueValue> {
-        let named = self.module.unique().iter().zip(values.into_iter().flatten());
+        let named = self.module.declared.unique.keys().zip(values.into_iter().flatten());
         named.filter_map(|(name, value)| UniqueValue::new(name, value.as_str())).collect()
     }
 
@@ -391,7 +391,7 @@ impl<'a, 'js> Session<'a, 'js> {
         call: Call<'_>,
         accepted: &Accepted<'js>,
     ) -> Result<Option<Box<UniqueChange>>, Failure> {
-        if self.module.unique().is_empty() {
+        if self.module.declared.unique.is_empty() {
             return Ok(None);
         }
         let Accepted { state, unique, unique_before, .. } = accepted;
@@ -409,13 +409,13 @@ impl<'a, 'js> Session<'a, 'js> {
         call: Call<'_>,
         state: Value<'js>,
     ) -> Result<HandlerResult<'js>, Error> {
-        self.module.host().rest();
+        self.module.host.rest();
         let (handle, this, exports) =
             self.module.handler(self.ctx, &self.prelude.renew, call.command)?;
         let unique = self.unique_functions(&exports)?;
         // Ignore a failure on the stored state, because the command may repair it.
         let unique_before = call.exists.then(|| self.unique_of(&unique, &state).ok()).flatten();
-        self.module.host().begin(call.entity_id, call.command_id);
+        self.module.host.begin(call.entity_id, call.command_id);
         let command = self.module.command(call.command).ok_or(Error::Unknown)?;
         let schema = command.request.as_deref();
         let request =
@@ -470,8 +470,8 @@ impl<'a, 'js> Session<'a, 'js> {
             "command {}: reject(\"{code}\", …) was neither thrown nor returned",
             call.command
         );
-        if !self.module.is_dev() {
-            self.module.host().complain(&format!("{message}; the command was accepted"));
+        if !self.module.settings.is_dev {
+            self.module.host.complain(&format!("{message}; the command was accepted"));
             return Ok(());
         }
         Err(self.module.exception_at(&message, stack))
@@ -498,7 +498,7 @@ impl<'a, 'js> Session<'a, 'js> {
         let fields = [Some(("code", quoted.as_str())), field, Some(("message", message.as_str()))];
         let rejection = Json::object(fields.into_iter().flatten());
         // In production, a rejection takes effect even if it does not match `rejects`.
-        if self.module.is_dev()
+        if self.module.settings.is_dev
             && !self.is_passed_on(&rejection)
             && let Some(command) = self.module.command(call.command)
             && let Some(reason) =
@@ -559,7 +559,7 @@ impl<'a, 'js> Session<'a, 'js> {
     }
 
     pub(super) fn failure(&self, kind: HandlerFaultKind, message: &str) -> Failure {
-        let message = format!("{}: {message}", self.module.file());
+        let message = format!("{}: {message}", self.module.file);
         Failure::HandlerFailed(HandlerFault::new(kind, message))
     }
 

@@ -44,18 +44,15 @@ pub(crate) fn find(
     files: &BTreeMap<String, String>,
 ) -> Vec<Problem> {
     let mut found = Vec::new();
-    for (name, command) in
-        manifest.commands.keys().filter_map(|name| Some((name, module.command(name)?)))
-    {
-        let text = module.context().with(|ctx| {
+    for (name, command) in &module.declared.commands {
+        let text = module.context.with(|ctx| {
             let to_string: Function<'_> = Function::prototype(ctx.clone()).get("toString")?;
             to_string.call::<_, String>((This(command.handle.clone().restore(&ctx)?),))
         });
         let Ok(text) = text else { continue };
         let integers = [module.integers(), command.request.as_deref().and_then(Schema::integers)];
         for (span, reason) in in_handler(&text, integers) {
-            let mut own =
-                [module.file()].into_iter().chain(manifest.imports.iter().map(String::as_str));
+            let mut own = [&module.file].into_iter().chain(&manifest.imports);
             let written = own.find_map(|file| {
                 let source = files.get(file)?;
                 // Several commands may have identical source.
@@ -66,12 +63,12 @@ pub(crate) fn find(
                 let start = from + source[from..].find(&text)?;
                 Some((file, location_of(source, start + span.start as usize)))
             });
-            let (file, place) = written.unwrap_or((module.file(), None));
+            let (file, place) = written.unwrap_or((&module.file, None));
             let code = span.source_text(&text).lines().next().unwrap_or_default();
             found.push(Problem::at(file, place, format!("{name}: `{code}`: {reason}")));
         }
     }
-    let is_own = |file: &String| file == module.file() || manifest.imports.contains(file);
+    let is_own = |file: &String| *file == module.file || manifest.imports.contains(file);
     let own = Vec::from_iter(files.iter().filter(|(file, _)| is_own(file)));
     found.extend(own.iter().flat_map(|(file, source)| locale::find(file, source)));
     found.extend(task_names::find(&own));

@@ -16,7 +16,7 @@ use crate::contract::name_unique;
 use crate::integers::Integers;
 use crate::js::large::record::Recorder;
 use crate::js::large::residents::Residents;
-use crate::js::process::protocol::{Manifest, Problem};
+use crate::js::process::protocol::{DocumentCommand, Manifest, Problem, Settings};
 use crate::schema::Schema;
 use crate::{Functions, Schemas};
 use quokka_core::execute::{HandlerFaultKind, Trace};
@@ -44,11 +44,8 @@ type Intrinsics = (
 
 /// A loaded module. Fields are declared in drop order: values must be dropped before their engine.
 pub(crate) struct Module {
-    commands: BTreeMap<CommandName, Command>,
-    state_schema: Option<Rc<Schema>>,
-    reshape_names: Vec<String>,
-    unique: Vec<String>,
-    pub has_expiry: bool,
+    /// What its exports declare.
+    pub declared: Exports,
     prelude: Persistent<Prelude<'static>>,
     namespace: Persistent<Object<'static>>,
     scratch: Persistent<Object<'static>>,
@@ -58,18 +55,20 @@ pub(crate) struct Module {
     /// needs its own realm.
     functions: Option<Persistent<Array<'static>>>,
     forms: KnownForms,
-    context: Context,
-    host: Rc<Host>,
-    entity_type: EntityType,
-    is_view: bool,
-    file: String,
+    /// The context in which it runs.
+    pub context: Context,
+    /// The state of its host functions.
+    pub host: Rc<Host>,
+    pub entity_type: EntityType,
+    pub settings: Settings,
+    pub file: String,
     files: Rc<BTreeMap<String, String>>,
     /// Whether a realm that can run only one command has done so.
     is_used_up: Cell<bool>,
     /// The number of events of promises.
     promises: Rc<Cell<u64>>,
-    memory: Rc<Memory>,
-    is_dev: bool,
+    /// The memory budget of its engine.
+    pub memory: Rc<Memory>,
 }
 
 impl Module {
@@ -118,119 +117,70 @@ impl Module {
             let prelude = Persistent::save(&ctx, prelude);
             Ok((exports, document_commands, prelude, namespace, scratch, functions, forms))
         });
-        let (exports, document_commands, prelude, namespace, scratch, functions, forms) = loaded?;
-        let Exports {
-            commands,
-            state_schema,
-            entity_id_max,
-            reshape,
-            reshape_names,
-            unique,
-            query,
-            expires,
-            lifetime,
-        } = exports;
-        let reading = commands.iter().filter(|(_, command)| command.reads);
-        let internal = commands.iter().filter(|(_, command)| command.is_internal);
-        let transactions = commands.iter().filter(|(_, command)| !command.uses.is_empty());
-        let manifest = Manifest {
-            commands: commands
-                .iter()
-                .map(|(name, command)| (name.clone(), command.creates))
-                .collect_tree(),
-            document_commands: document_commands.unwrap_or_default(),
-            entity_id_max,
-            reads: reading.map(|(name, _)| name.clone()).collect_tree(),
-            internal: internal.map(|(name, _)| name.clone()).collect_tree(),
-            uses: transactions
-                .map(|(name, command)| (name.clone(), command.uses.clone()))
-                .collect_tree(),
-            query,
-            lifetime,
+        let (declared, document_commands, prelude, namespace, scratch, functions, forms) = loaded?;
+        let module = Module {
+            declared,
+            prelude,
+            namespace,
+            scratch,
+            residents: RefCell::default(),
+            recorder: RefCell::default(),
+            functions,
+            forms,
+            context,
+            host,
+            entity_type: entity_type.clone(),
+            settings,
+            file,
+            files: from.files().clone(),
+            is_used_up: Cell::new(false),
+            promises,
+            memory,
+        };
+        let manifest = module.manifest(document_commands.unwrap_or_default(), &imports);
+        Ok((module, manifest))
+    }
+
+    /// Describes the module for the server, without the results of lints.
+    fn manifest(
+        &self,
+        document_commands: BTreeMap<CommandName, DocumentCommand>,
+        imports: &Imports,
+    ) -> Manifest {
+        let Exports { commands, reshape, unique, expires, lifetime, .. } = &self.declared;
+        let all = || commands.iter().map(|(name, command)| (name.clone(), command));
+        let transactions = all().filter(|(_, command)| !command.uses.is_empty());
+        let sources = unique.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+        Manifest {
+            commands: all().map(|(name, command)| (name, command.creates)).collect_tree(),
+            document_commands,
+            entity_id_max: self.declared.entity_id_max,
+            reads: all().filter_map(|(name, it)| it.reads.then_some(name)).collect_tree(),
+            internal: all().filter_map(|(name, it)| it.is_internal.then_some(name)).collect_tree(),
+            uses: transactions.map(|(name, command)| (name, command.uses.clone())).collect_tree(),
+            query: self.declared.query.clone(),
+            lifetime: *lifetime,
             shape: reshape.len() as u32,
-            reshape_names: reshape_names.clone(),
-            functions: Functions { reshape, unique: unique.keys().cloned().collect() },
-            unique: name_unique(
-                unique.iter().map(|(name, text)| (name.as_str(), text.as_str())),
-                expires.as_deref(),
-                lifetime,
-            ),
+            reshape_names: self.declared.reshape_names.clone(),
+            functions: Functions {
+                reshape: reshape.clone(),
+                unique: unique.keys().cloned().collect(),
+            },
+            unique: name_unique(sources, expires.as_deref(), *lifetime),
             schemas: Schemas {
-                state: state_schema.as_deref().map(Schema::text),
-                commands: commands
-                    .iter()
-                    .map(|(name, one)| (name.clone(), one.schemas()))
-                    .collect_tree(),
+                state: self.state_schema().map(Schema::text),
+                commands: all().map(|(name, command)| (name, command.schemas())).collect_tree(),
             },
             imports: imports.found.borrow().clone(),
-            slow: forms.as_ref().as_ref().err().cloned(),
+            slow: self.forms.as_ref().as_ref().err().cloned(),
             mistakes: Vec::new(),
             set_fields: BTreeSet::new(),
-        };
-        let (entity_type, files) = (entity_type.clone(), from.files().clone());
-        let (residents, recorder) = Default::default();
-        Ok((
-            Module {
-                commands,
-                state_schema,
-                reshape_names,
-                unique: unique.into_keys().collect(),
-                has_expiry: lifetime.expires,
-                prelude,
-                namespace,
-                scratch,
-                residents,
-                recorder,
-                functions,
-                forms,
-                context,
-                host,
-                entity_type,
-                is_view: settings.are_views,
-                file,
-                files,
-                is_used_up: Cell::new(false),
-                promises,
-                memory,
-                is_dev: settings.is_dev,
-            },
-            manifest,
-        ))
-    }
-
-    /// The entity type of the module.
-    pub(crate) fn entity_type(&self) -> &EntityType {
-        &self.entity_type
-    }
-
-    /// Whether it is the wrapper of a view.
-    pub(crate) fn is_view(&self) -> bool {
-        self.is_view
-    }
-
-    /// The module's file.
-    pub(crate) fn file(&self) -> &str {
-        &self.file
-    }
-
-    /// The context in which the module runs.
-    pub(crate) fn context(&self) -> &Context {
-        &self.context
-    }
-
-    /// The memory budget of the module's engine.
-    pub(crate) fn memory(&self) -> &Memory {
-        &self.memory
-    }
-
-    /// The state of the module's host functions.
-    pub(crate) fn host(&self) -> &Host {
-        &self.host
+        }
     }
 
     /// Looks up a command.
     pub(crate) fn command(&self, name: &CommandName) -> Option<&Command> {
-        self.commands.get(name)
+        self.declared.commands.get(name)
     }
 
     /// A command's handler, its definition object and the module's exports, from an instance that
@@ -270,12 +220,8 @@ impl Module {
 
     /// The property of `reshape` that migrates a state of this schema version: a name or an index.
     pub(crate) fn reshape_key(&self, shape: u32) -> String {
-        self.reshape_names.get(shape as usize).cloned().unwrap_or_else(|| shape.to_string())
-    }
-
-    /// The names of the functions of `unique`.
-    pub(crate) fn unique(&self) -> &[String] {
-        &self.unique
+        let name = self.declared.reshape_names.get(shape as usize);
+        name.cloned().unwrap_or_else(|| shape.to_string())
     }
 
     /// Whether this realm can run more than one command.
@@ -299,12 +245,12 @@ impl Module {
 
     /// The state schema.
     pub(crate) fn state_schema(&self) -> Option<&Schema> {
-        self.state_schema.as_deref()
+        self.declared.state_schema.as_deref()
     }
 
     /// The `BigInt` fields of the state, or `None` if the schema declares none.
     pub(crate) fn integers(&self) -> Option<&Integers> {
-        self.state_schema.as_deref().and_then(Schema::integers)
+        self.state_schema().and_then(Schema::integers)
     }
 
     /// Whether a command has left something behind, so that the realm must be recreated. Commands
@@ -375,10 +321,5 @@ impl Module {
         let column = column.saturating_sub(shift(&file, line)).max(1);
         let message = format!("{file}:{line}:{column}: {message}");
         HandlerFault { kind, message, trace: Some(Box::new(Trace { file, line, column, stack })) }
-    }
-
-    /// `handlers.dev`: whether a rejection that is not thrown fails the command.
-    pub(crate) fn is_dev(&self) -> bool {
-        self.is_dev
     }
 }

@@ -36,8 +36,8 @@ pub(crate) fn find(
         "patch cannot set a required field to null ({names}{more}), because null in a patch \
          removes the field: make the field optional, or use put"
     );
-    let place = files.get(module.file()).and_then(|source| locate(source, &["required"]));
-    Some(Problem::at(module.file(), place, message))
+    let place = files.get(&module.file).and_then(|source| locate(source, &["required"]));
+    Some(Problem::at(&module.file, place, message))
 }
 
 /// The paths of the fields that are both required and nullable. Arrays are not searched, because

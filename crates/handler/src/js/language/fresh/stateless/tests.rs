@@ -336,10 +336,10 @@ fn load_source(source: &str) -> (Module, Option<String>) {
 /// The results of calling `hit` twice, either on the loaded module or with command isolation.
 fn responses(module: &Module, is_as_loaded: bool) -> [String; 2] {
     let name = CommandName::new("hit").unwrap();
-    module.context().with(|ctx: Ctx<'_>| {
+    module.context.with(|ctx: Ctx<'_>| {
         let realm = module.prelude(&ctx).unwrap();
         [1, 2].map(|_| {
-            module.host().rest();
+            module.host.rest();
             let (handle, this) = if is_as_loaded {
                 let command = module.command(&name).unwrap();
                 let handle = command.handle.clone().restore(&ctx).unwrap().into_value();
@@ -348,7 +348,7 @@ fn responses(module: &Module, is_as_loaded: bool) -> [String; 2] {
                 let (handle, this, _) = module.handler(&ctx, &realm.renew, &name).unwrap();
                 (handle, this)
             };
-            module.host().begin(&EntityId::new("e-1", 20).unwrap(), &CommandId::new("c").unwrap());
+            module.host.begin(&EntityId::new("e-1", 20).unwrap(), &CommandId::new("c").unwrap());
             let state: Value<'_> = ctx.json_parse("{}").unwrap();
             let response = realm.invoke.call::<_, Array<'_>>((handle, this, state, 0, "e-1"));
             let Ok(response) = response else { return format!("{:?}", ctx.catch()) };
@@ -419,7 +419,7 @@ fn a_stateless_module_has_no_scratch_global_and_no_unnamed_web_globals() {
     let (module, found) = load_source("const hit = () => btoa('self');");
     assert_eq!(found, None);
     let check = "[Object.isFrozen(self), typeof btoa, typeof URL, typeof crypto].join()";
-    let observed: String = module.context().with(|ctx| ctx.eval(check).unwrap());
+    let observed: String = module.context.with(|ctx| ctx.eval(check).unwrap());
     assert_eq!(observed, "true,function,undefined,undefined");
 }
 
@@ -430,7 +430,7 @@ fn only_a_waiting_job_makes_a_promise_need_a_new_realm() {
         let source = format!("const ready = Promise.resolve(); const hit = () => void {promise};");
         let (module, _) = load_source(&source);
         responses(&module, false);
-        assert_eq!(module.context().with(|ctx| module.is_stained(&ctx)), is_stained, "{promise}");
+        assert_eq!(module.context.with(|ctx| module.is_stained(&ctx)), is_stained, "{promise}");
     }
 }
 
