@@ -4,9 +4,7 @@ use super::language::sources::{Sources, locate, module_file};
 use super::large::residents;
 use super::options::Options;
 use super::process::pool::{Pool, Start, StartError, Worker};
-use super::process::protocol::{
-    self, DocumentCommand, End, Load, Manifest, Message, Problem, Report, Settings,
-};
+use super::process::protocol::{self, End, Load, Manifest, Message, Problem, Report, Settings};
 use super::{documents, engine};
 use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, Texts, uses_graph};
 use async_trait::async_trait;
@@ -14,7 +12,7 @@ use quokka_core::lifetime::Lifetime;
 use quokka_core::transaction::Uses;
 use quokka_core::{CollectTree, CommandName, EntityId, EntityType, HandlerVersion, Json, Work};
 use quokka_platform::task::{self, BoxFuture};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use tracing::warn;
@@ -190,49 +188,31 @@ fn describe(
 ) -> HandlerSet {
     let texts: BTreeMap<&String, Arc<str>> =
         sources.files.iter().map(|(file, text)| (file, text.as_str().into())).collect_tree();
-    let modules = sources.modules.iter().zip(manifests).enumerate().map(
-        |(index, (entity_type, manifest))| {
-            let version = HandlerVersion(sources.version(entity_type, &manifest.imports).into());
-            let (mut imports, mut mistakes) = (manifest.imports, manifest.mistakes);
-            let file = module_file(&sources.files, entity_type.as_str());
-            imports.insert(file.clone());
-            mistakes.append(&mut ignored_files);
-            let shared = |file: &String| Some((file.clone(), texts.get(file)?.clone()));
-            let texts = imports.iter().filter_map(shared).collect_tree();
-            let directory = label.trim_end_matches('/');
-            let warnings: Vec<String> =
-                mistakes.iter().map(|found| format!("{directory}/{found}")).collect();
-            let description = Description {
-                entity_type: entity_type.clone(),
-                version,
-                commands: manifest.commands,
-                entity_id_max: manifest.entity_id_max,
-                reads: manifest.reads,
-                shape: manifest.shape,
-                unique: manifest.unique,
-                functions: manifest.functions,
-                schemas: manifest.schemas,
-            };
-            let handlers = JsHandlers {
-                description,
-                file,
-                texts,
-                copied_files: OnceLock::new(),
-                set_fields: manifest.set_fields,
-                document_commands: manifest.document_commands,
-                internal: manifest.internal,
-                uses: manifest.uses,
-                query: manifest.query,
-                reshape_names: manifest.reshape_names,
-                lifetime: manifest.lifetime,
-                warnings,
-                index,
-                pool: pool.clone(),
-            };
-            (entity_type.clone(), Arc::new(handlers) as Arc<dyn Handlers>)
-        },
-    );
-    modules.collect_tree()
+    let mut set = HandlerSet::new();
+    for (index, (entity_type, manifest)) in sources.modules.iter().zip(manifests).enumerate() {
+        let file = module_file(&sources.files, entity_type.as_str());
+        let shared = |file: &String| Some((file.clone(), texts.get(file)?.clone()));
+        let texts = manifest.imports.iter().chain([&file]).filter_map(shared).collect_tree();
+        let directory = label.trim_end_matches('/');
+        let mistakes = manifest.mistakes.iter().cloned().chain(ignored_files.drain(..));
+        let warnings = mistakes.map(|found| format!("{directory}/{found}")).collect();
+        let description = Description {
+            entity_type: entity_type.clone(),
+            version: HandlerVersion(sources.version(entity_type, &manifest.imports).into()),
+            commands: manifest.commands.clone(),
+            entity_id_max: manifest.entity_id_max,
+            reads: manifest.reads.clone(),
+            shape: manifest.shape,
+            unique: manifest.unique.clone(),
+            functions: manifest.functions.clone(),
+            schemas: manifest.schemas.clone(),
+        };
+        let (copied_files, pool) = (OnceLock::new(), pool.clone());
+        let handlers =
+            JsHandlers { description, manifest, file, texts, copied_files, warnings, index, pool };
+        set.insert(entity_type.clone(), Arc::new(handlers));
+    }
+    set
 }
 
 /// Warnings for top-level TypeScript files that are not served.
@@ -252,18 +232,12 @@ fn ignored_files(sources: &Sources, needed: &BTreeMap<String, String>) -> Vec<Pr
 /// The handlers of one entity type.
 pub(crate) struct JsHandlers {
     description: Description,
+    manifest: Manifest,
     /// The module's own file.
     file: String,
     texts: BTreeMap<String, Arc<str>>,
     /// Filled only if a program calls the deprecated [`Handlers::files`].
     copied_files: OnceLock<BTreeMap<String, String>>,
-    set_fields: BTreeSet<String>,
-    document_commands: BTreeMap<CommandName, DocumentCommand>,
-    internal: BTreeSet<CommandName>,
-    uses: BTreeMap<CommandName, Uses>,
-    query: Option<Json>,
-    reshape_names: Vec<String>,
-    lifetime: Lifetime,
     warnings: Vec<String>,
     pub index: usize,
     pub pool: Arc<Pool>,
@@ -276,19 +250,19 @@ impl Handlers for JsHandlers {
     }
 
     fn lifetime(&self) -> Lifetime {
-        self.lifetime
+        self.manifest.lifetime
     }
 
     fn is_internal(&self, command: &CommandName) -> bool {
-        self.internal.contains(command)
+        self.manifest.internal.contains(command)
     }
 
     fn uses(&self, command: &CommandName) -> Option<&Uses> {
-        self.uses.get(command)
+        self.manifest.uses.get(command)
     }
 
     fn query(&self) -> Option<&Json> {
-        self.query.as_ref()
+        self.manifest.query.as_ref()
     }
 
     fn files(&self) -> Option<&BTreeMap<String, String>> {
@@ -305,11 +279,11 @@ impl Handlers for JsHandlers {
     }
 
     fn set_fields(&self) -> Vec<&str> {
-        self.set_fields.iter().map(String::as_str).collect()
+        self.manifest.set_fields.iter().map(String::as_str).collect()
     }
 
     fn reshape_names(&self) -> &[String] {
-        &self.reshape_names
+        &self.manifest.reshape_names
     }
 
     fn warnings(&self) -> &[String] {
@@ -321,7 +295,7 @@ impl Handlers for JsHandlers {
     }
 
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
-        match documents::run(&self.description, &self.document_commands, &work) {
+        match documents::run(&self.description, &self.manifest.document_commands, &work) {
             Some(ran) => Ok(ran),
             None => self.pool.run(self.index, work).await,
         }
