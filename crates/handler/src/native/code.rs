@@ -59,13 +59,9 @@ pub(super) fn call<Signature, H: Handle<Signature>>(
         Ok(response) => write(&response, Failure::ResponseInvalid)?,
         Err(rejection) => return Ok(Decision::Reject { rejection: rejection.document()? }),
     };
-    if context.is_deleted.get() {
-        return Ok(Decision::Accept {
-            response,
-            state: Change::Deleted,
-            unique: None,
-            tasks: None,
-        });
+    if context.effects.is_deleted.get() {
+        let state = Change::Deleted;
+        return Ok(Decision::Accept { response, state, unique: None, tasks: None });
     }
     let mut after = write(&state, Failure::StateInvalid)?;
     if let (Some(stored), Some(known)) = (stored, known) {
@@ -149,7 +145,7 @@ impl Code {
             (!command.uses.is_empty()).then_some(&results),
         );
         let decision = without_panic(|| (command.run)(&context));
-        if let Some(reason) = context.misuse.take() {
+        if let Some(reason) = context.effects.misuse.take() {
             return Err(exception(format!("{}.{}: {reason}", self.entity_type, call.command)));
         }
         if is_halted.get() {

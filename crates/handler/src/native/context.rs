@@ -21,16 +21,22 @@ pub struct Context<'a> {
     pub(super) call: execute::Call<'a>,
     entity_type: &'a EntityType,
     random: &'a RandomKey,
+    /// `None` unless the command is a transaction.
+    results: Option<Results<'a>>,
+    pub(super) effects: Effects,
+}
+
+/// What a handler has done through its context.
+#[derive(Default)]
+pub(super) struct Effects {
     dice: RefCell<Option<Dice>>,
     bytes: RefCell<Option<RandomBytes>>,
-    pub(super) is_deleted: Cell<bool>,
+    pub is_deleted: Cell<bool>,
     tasks: RefCell<Fields>,
     unnamed_calls: RefCell<Vec<Fields>>,
     cancels_all: Cell<bool>,
-    /// `None` unless the command is a transaction.
-    results: Option<Results<'a>>,
     /// Why a call or read has failed the command.
-    pub(super) misuse: Cell<Option<String>>,
+    pub misuse: Cell<Option<String>>,
 }
 
 impl<'a> Context<'a> {
@@ -40,25 +46,11 @@ impl<'a> Context<'a> {
         random: &'a RandomKey,
         results: Option<Results<'a>>,
     ) -> Context<'a> {
-        let (dice, bytes, is_deleted, tasks, unnamed_calls, cancels_all, misuse) =
-            Default::default();
-        Context {
-            call,
-            entity_type,
-            random,
-            dice,
-            bytes,
-            is_deleted,
-            tasks,
-            unnamed_calls,
-            cancels_all,
-            results,
-            misuse,
-        }
+        Context { call, entity_type, random, results, effects: Effects::default() }
     }
 
     pub(super) fn has_tasks(&self) -> bool {
-        !self.tasks.borrow().is_empty() || !self.unnamed_calls.borrow().is_empty()
+        !self.effects.tasks.borrow().is_empty() || !self.effects.unnamed_calls.borrow().is_empty()
     }
 
     /// Validates the tasks that the handler has set and cancelled, and encodes them for the event.
@@ -66,13 +58,13 @@ impl<'a> Context<'a> {
         &self,
         writes: impl Fn(&CommandName) -> bool,
     ) -> Result<Option<Json>, String> {
-        let (named, calls) = (self.tasks.borrow(), self.unnamed_calls.borrow());
+        let (named, calls) = (self.effects.tasks.borrow(), self.effects.unnamed_calls.borrow());
         let calls = calls.iter().map(|call| Ok(call.object()?.to_string()));
         let calls = calls.collect::<Result<Vec<_>, String>>()?;
         let requested = Requested {
             named: (!named.is_empty()).then(|| named.object()).transpose()?,
             unnamed: (!calls.is_empty()).then(|| Json::trusted(format!("[{}]", calls.join(",")))),
-            cancels_all: self.cancels_all.get(),
+            cancels_all: self.effects.cancels_all.get(),
         };
         let entity = (self.entity_type, self.entity_id());
         requested.into_field(entity, self.command_id(), self.now(), writes)
@@ -108,42 +100,42 @@ impl<'a> Context<'a> {
 
     /// Deletes the entity if the command is accepted. Its history and recorded responses remain.
     pub fn delete(&self) {
-        self.is_deleted.set(true);
+        self.effects.is_deleted.set(true);
     }
 
     /// Deletes the entity, and cancels all timers and calls that its earlier commands have set.
     pub fn delete_and_cancel(&self) {
         self.delete();
-        self.cancels_all.set(true);
+        self.effects.cancels_all.set(true);
     }
 
     /// Schedules a command to run later, if this one is accepted. Replaces a task with the same
     /// name.
     pub fn schedule(&self, name: &str, timer: Timer) {
-        self.tasks.borrow_mut().change(name, Some(timer.0));
+        self.effects.tasks.borrow_mut().change(name, Some(timer.0));
     }
 
     /// Sends an HTTP request at least once if this command is accepted. It replaces no other call.
     pub fn call_unnamed(&self, call: Call) {
-        self.unnamed_calls.borrow_mut().push(call.0);
+        self.effects.unnamed_calls.borrow_mut().push(call.0);
     }
 
     /// Sends an HTTP request at least once if this command is accepted.
     ///
     /// The name can be passed to [`Context::cancel`]. A task with the same name is replaced.
     pub fn call(&self, name: &str, call: Call) {
-        self.tasks.borrow_mut().change(name, Some(call.0));
+        self.effects.tasks.borrow_mut().change(name, Some(call.0));
     }
 
     /// Starts a job if this command is accepted. A name that this entity has used for a job before
     /// does not run again.
     pub fn each(&self, name: &str, job: Job) {
-        self.tasks.borrow_mut().change(name, Some(job.0));
+        self.effects.tasks.borrow_mut().change(name, Some(job.0));
     }
 
     /// Cancels the task with this name, if any. It runs no command after this event.
     pub fn cancel(&self, name: &str) {
-        self.tasks.borrow_mut().change(name, None);
+        self.effects.tasks.borrow_mut().change(name, None);
     }
 
     /// Returns the timer or call that triggered this command, or `None` if a client sent it.
@@ -212,14 +204,14 @@ impl<'a> Context<'a> {
     }
 
     fn fail(&self, reason: String) -> ! {
-        self.misuse.set(Some(reason));
+        self.effects.misuse.set(Some(reason));
         end_run()
     }
 
     /// Returns a random number in `[0, 1)`. The sequence is the same if the command runs again.
     pub fn random(&self) -> f64 {
         let dice = || self.random.dice(self.entity_type, self.entity_id(), self.command_id());
-        self.dice.borrow_mut().get_or_insert_with(dice).next_unit()
+        self.effects.dice.borrow_mut().get_or_insert_with(dice).next_unit()
     }
 
     /// Fills the buffer with random bytes, like `crypto.getRandomValues` in JavaScript.
@@ -228,7 +220,7 @@ impl<'a> Context<'a> {
     /// database's secret. Taking them does not change the sequence of [`Context::random`].
     pub fn random_bytes(&self, buffer: &mut [u8]) {
         let bytes = || self.random.bytes(self.entity_type, self.entity_id(), self.command_id());
-        self.bytes.borrow_mut().get_or_insert_with(bytes).fill(buffer);
+        self.effects.bytes.borrow_mut().get_or_insert_with(bytes).fill(buffer);
     }
 
     /// Returns a version 4 UUID that is made from the next 16 of the [`Context::random_bytes`].
