@@ -149,11 +149,10 @@ pub struct EntityError {
 impl Entity {
     /// Creates an entity type with this name and no commands.
     pub fn new(entity_type: impl Into<String>) -> Entity {
-        let entity_id_max = ENTITY_ID_DEFAULT_MAX;
         Entity {
             name: entity_type.into(),
             version: None,
-            entity_id_max,
+            entity_id_max: ENTITY_ID_DEFAULT_MAX,
             commands: BTreeMap::new(),
             state: None,
             reshape: Vec::new(),
@@ -409,19 +408,7 @@ impl Entity {
     /// Fails if the type has no commands, if a name, version, id length or schema is invalid, or if
     /// a command or unique constraint is defined twice. The error lists every problem.
     pub fn build(self, random: RandomKey) -> Result<Arc<dyn Handlers>, EntityError> {
-        let Entity {
-            name,
-            version,
-            entity_id_max,
-            commands,
-            state,
-            reshape,
-            unique,
-            query,
-            expires,
-            lifetime,
-            mut errors,
-        } = self;
+        let Entity { name, commands, state, reshape, unique, expires, mut errors, .. } = self;
         if commands.is_empty() && errors.is_empty() {
             errors.push("at least one command is required".into());
         }
@@ -430,12 +417,9 @@ impl Entity {
             return Err(EntityError { entity_type: name, errors });
         };
         let shape = reshape.len() as u32;
-        let unique_by = name_unique(
-            unique.keys().map(|name| (name.as_str(), "")),
-            expires.as_ref().map(|_| ""),
-            lifetime,
-        );
-        let version = version.unwrap_or_else(|| {
+        let names = unique.keys().map(|name| (name.as_str(), ""));
+        let unique_by = name_unique(names, expires.as_ref().map(|_| ""), self.lifetime);
+        let version = self.version.unwrap_or_else(|| {
             let (shape, unique) = (shape.to_string(), unique_by.as_deref().unwrap_or_default());
             let names = commands.keys().map(CommandName::as_str);
             default_version([entity_type.as_str(), &shape, unique].into_iter().chain(names))
@@ -452,7 +436,7 @@ impl Entity {
             entity_type: entity_type.clone(),
             version: HandlerVersion(version.into()),
             commands: creates,
-            entity_id_max,
+            entity_id_max: self.entity_id_max,
             reads: reading.map(|(name, _)| name.clone()).collect_tree(),
             shape,
             unique: unique_by,
@@ -461,7 +445,9 @@ impl Entity {
         };
         let code =
             Arc::new(Code { entity_type, commands, state, reshape, unique, expires, random });
-        Ok(Arc::new(NativeHandlers { description, query, lifetime, code }))
+        let handlers =
+            NativeHandlers { description, query: self.query, lifetime: self.lifetime, code };
+        Ok(Arc::new(handlers))
     }
 }
 
