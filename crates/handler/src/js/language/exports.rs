@@ -5,6 +5,7 @@ use super::analysis::self_contained::is_self_contained;
 use super::prelude::Prelude;
 use super::sources::locate;
 use crate::CommandSchemas;
+use quokka_core::execute::SchemaError;
 use quokka_core::ids::{ENTITY_ID_DEFAULT_MAX, ENTITY_ID_LIMIT};
 use quokka_core::lifetime::{Lifetime, parse_period};
 use quokka_core::transaction::Uses;
@@ -314,7 +315,7 @@ impl<'js> Reader<'_, 'js> {
             self.problem(&["query"], "must be an object: {}, or { indexes: [[\"owner\"]] }");
             return None;
         }
-        self.json(value).map_err(|(_, message)| self.problem(&["query"], message)).ok()
+        self.json(value).map_err(|error| self.problem(&["query"], error.message)).ok()
     }
 
     fn retention(&mut self, value: &Value<'js>) -> Option<Duration> {
@@ -327,30 +328,25 @@ impl<'js> Reader<'_, 'js> {
         period
     }
 
-    /// Serializes a value. An error has a JSON pointer and a message.
-    fn json(&self, value: &Value<'js>) -> Result<Json, (String, String)> {
+    /// Serializes a value.
+    fn json(&self, value: &Value<'js>) -> Result<Json, SchemaError> {
         let mut text = String::new();
-        let never = || false;
         let Prelude { unbox, plain, .. } = self.prelude;
-        let mut writer = Writer {
-            unbox,
-            plain,
-            unwrap: None,
-            out: &mut text,
-            bytes_max: SCHEMA_MAX,
-            is_overrun: &never,
-        };
-        match writer.document(value.clone()) {
-            Ok(()) => Ok(Json::trusted(text)),
-            Err(WriteError::Invalid(error)) => Err((error.pointer, error.message)),
+        let (out, is_overrun) = (&mut text, &|| false);
+        let mut writer =
+            Writer { unbox, plain, unwrap: None, out, bytes_max: SCHEMA_MAX, is_overrun };
+        let message = match writer.document(value.clone()) {
+            Ok(()) => return Ok(Json::trusted(text)),
+            Err(WriteError::Invalid(error)) => return Err(error),
             Err(WriteError::Engine(error)) => {
                 self.ctx.catch();
-                Err((String::new(), error.to_string()))
+                error.to_string()
             }
             Err(WriteError::TooLarge | WriteError::Overrun) => {
-                Err((String::new(), format!("it is larger than {SCHEMA_MAX} bytes")))
+                format!("it is larger than {SCHEMA_MAX} bytes")
             }
-        }
+        };
+        Err(SchemaError { pointer: String::new(), message })
     }
 
     fn flag(&mut self, value: &Value<'js>, path: &[&str]) -> bool {
@@ -430,12 +426,12 @@ impl<'js> Reader<'_, 'js> {
             if let Some(known) = self.schemas.get(&text) {
                 return Ok(known.clone());
             }
-            let schema = Schema::compile(&text).map_err(|error| (error.pointer, error.message))?;
+            let schema = Schema::compile(&text)?;
             Ok(self.schemas.entry(text).or_insert(Rc::new(schema)).clone())
         });
         match compiled {
             Ok(schema) => Some(schema),
-            Err((pointer, message)) => {
+            Err(SchemaError { pointer, message }) => {
                 let steps = quokka_core::pointer::names(&pointer).unwrap_or_default();
                 let words: Vec<&str> =
                     path.iter().copied().chain(steps.iter().map(|step| &**step)).collect();
