@@ -48,16 +48,21 @@ fn worst_case_bytes(value: &Value, pointer_bytes: usize) -> usize {
 
 /// One error, with a bounded message and pointer.
 pub(super) fn describe(error: &ValidationError<'_>) -> SchemaError {
-    let mut message = error.to_string();
-    if let Some((end, _)) = message.char_indices().nth(MESSAGE_MAX) {
-        message.truncate(end);
-        message.push('…');
-    }
+    let message = bounded(error.to_string(), MESSAGE_MAX);
     let mut pointer = error.instance_path().to_string();
     while pointer.len() > POINTER_BYTES_MAX {
         pointer.truncate(pointer.rfind('/').unwrap_or(0));
     }
     SchemaError { pointer, message }
+}
+
+/// Truncates a message to `max` characters.
+pub(crate) fn bounded(mut message: String, max: usize) -> String {
+    if let Some((end, _)) = message.char_indices().nth(max) {
+        message.truncate(end);
+        message.push('…');
+    }
+    message
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Converts what the engine throws into a fault kind, a source position and a message.
 
+use crate::schema_errors::bounded;
 use quokka_core::execute::HandlerFaultKind;
 use rquickjs::{Ctx, Error, Exception, Type, Value};
 use std::collections::BTreeMap;
@@ -42,35 +43,27 @@ fn describe(
     thrown: &Value<'_>,
     files: &BTreeMap<String, String>,
 ) -> (Option<(String, u32, u32)>, String) {
-    match thrown.type_of() {
-        Type::Uninitialized => (None, error.to_string()),
+    let mut location = None;
+    let message = match thrown.type_of() {
+        Type::Uninitialized => return (None, error.to_string()),
         Type::Exception => {
             let Some(exception) = thrown.as_exception() else { return (None, error.to_string()) };
-            let name = exception
-                .as_object()
-                .get::<_, String>("name")
-                .unwrap_or_else(|_| "Error".to_owned());
+            let name = exception.as_object().get("name").unwrap_or_else(|_| "Error".to_owned());
             let message = exception.message().unwrap_or_default();
-            let location = exception.stack().and_then(|stack| location_in(&stack, files));
+            location = exception.stack().and_then(|stack| location_in(&stack, files));
             forget_exception(thrown.ctx());
-            (location, bounded(format!("{name}: {message}"), MESSAGE_MAX))
+            format!("{name}: {message}")
         }
         Type::Object => {
-            let shown = thrown.ctx().json_stringify(thrown.clone());
-            let shown = shown
-                .ok()
-                .flatten()
-                .and_then(|text| text.to_string().ok())
-                .unwrap_or_else(|| "an object".to_owned());
+            let shown = thrown.ctx().json_stringify(thrown.clone()).ok().flatten();
+            let shown = shown.and_then(|text| text.to_string().ok());
             forget_exception(thrown.ctx());
-            (None, bounded(format!("threw {shown}"), MESSAGE_MAX))
+            format!("threw {}", shown.as_deref().unwrap_or("an object"))
         }
-        Type::String => (
-            None,
-            bounded(format!("threw {:?}", thrown.get::<String>().unwrap_or_default()), MESSAGE_MAX),
-        ),
-        other => (None, format!("threw a value of type {other}")),
-    }
+        Type::String => format!("threw {:?}", thrown.get::<String>().unwrap_or_default()),
+        other => format!("threw a value of type {other}"),
+    };
+    (location, bounded(message, MESSAGE_MAX))
 }
 
 /// Clears a pending exception. Inspecting a thrown value can run script that throws again.
@@ -78,15 +71,6 @@ fn forget_exception(ctx: &Ctx<'_>) {
     if ctx.has_exception() {
         ctx.catch();
     }
-}
-
-/// Truncates a message to `max` characters.
-fn bounded(mut message: String, max: usize) -> String {
-    if let Some((end, _)) = message.char_indices().nth(max) {
-        message.truncate(end);
-        message.push('…');
-    }
-    message
 }
 
 /// The innermost position of a stack trace that is in one of these files.
