@@ -4,7 +4,7 @@
 //! appears in an object literal such as `{ key, set: { owner: … } }`, it can be reported earlier.
 
 use oxc_allocator::Allocator;
-use oxc_ast::ast::{Expression, ObjectExpression, ObjectPropertyKind, Statement};
+use oxc_ast::ast::{Expression, ObjectExpression, Statement};
 use oxc_ast_visit::{Visit, walk};
 use oxc_parser::{ParseOptions, Parser};
 use oxc_span::SourceType;
@@ -53,33 +53,23 @@ impl<'a> Visit<'a> for SetFields {
             return walk::walk_object_expression(self, object);
         };
         // Anything nested deeper is the value of a column.
-        self.names.extend(named(set).filter_map(|(name, _)| name));
+        let names = set.properties.iter().filter_map(|it| it.as_property()?.key.static_name());
+        self.names.extend(names.map(String::from));
     }
 }
 
 /// The `set` object of a change, or `None` if the object has fields that a change cannot have.
 fn set_of_change<'o, 'a>(object: &'o ObjectExpression<'a>) -> Option<&'o ObjectExpression<'a>> {
     let (mut has_key, mut set) = (false, None);
-    for (name, value) in named(object) {
-        match (name.as_deref()?, value) {
+    for property in &object.properties {
+        let property = property.as_property()?;
+        match (&*property.key.static_name()?, &property.value) {
             ("key", _) => has_key = true,
-            ("set", Some(Expression::ObjectExpression(members))) => set = Some(&**members),
+            ("set", Expression::ObjectExpression(members)) => set = Some(&**members),
             _ => return None,
         }
     }
     set.filter(|_| has_key)
-}
-
-/// The fields of an object, with their names if these are static.
-fn named<'o, 'a>(
-    object: &'o ObjectExpression<'a>,
-) -> impl Iterator<Item = (Option<String>, Option<&'o Expression<'a>>)> {
-    object.properties.iter().map(|property| match property {
-        ObjectPropertyKind::ObjectProperty(member) => {
-            (member.key.static_name().map(|name| name.into_owned()), Some(&member.value))
-        }
-        ObjectPropertyKind::SpreadProperty(_) => (None, None),
-    })
 }
 
 #[cfg(test)]
