@@ -42,6 +42,7 @@ pub(crate) struct Slots {
     has_suspects: AtomicBool,
 }
 
+#[derive(Default)]
 struct State {
     free: usize,
     /// How many slots suspect batches may use, and how many they use now.
@@ -108,14 +109,8 @@ struct History {
 impl Slots {
     /// Creates one slot per process.
     pub(crate) fn new(processes: usize) -> Arc<Slots> {
-        let (suspects, waiting, history) = Default::default();
-        let state = State {
-            free: processes,
-            suspects_max: processes.saturating_sub(1).max(1),
-            suspects,
-            waiting,
-            history,
-        };
+        let suspects_max = processes.saturating_sub(1).max(1);
+        let state = State { free: processes, suspects_max, ..State::default() };
         Arc::new(Slots { state: Mutex::new(state), has_suspects: AtomicBool::new(false) })
     }
 
@@ -251,15 +246,11 @@ impl State {
             .filter(|(suspicion, _)| *suspicion != Suspicion::None)
             .min()
             .filter(|_| self.suspects < self.suspects_max);
-        let is_overdue = |at: usize| {
-            self.waiting
-                .get(at)
-                .is_some_and(|waiting| now.duration_since(waiting.since) > SUSPECT_WAIT_MAX)
+        let is_overdue = |&(suspicion, at): &(Suspicion, usize)| {
+            suspicion != Suspicion::None
+                && now.duration_since(self.waiting[at].since) > SUSPECT_WAIT_MAX
         };
-        let is_suspects_turn = self.suspects == 0
-            && ranked
-                .iter()
-                .any(|(suspicion, at)| *suspicion != Suspicion::None && is_overdue(*at));
+        let is_suspects_turn = self.suspects == 0 && ranked.iter().any(is_overdue);
         let (first, second) =
             if is_suspects_turn { (suspect, healthy) } else { (healthy, suspect) };
         let (suspicion, at) = *first.or(second)?;
