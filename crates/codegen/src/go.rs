@@ -3,7 +3,7 @@
 
 use super::Declared;
 use super::model::{Api, Command, Entity, Member, Record, Type, View};
-use super::names::{Scope, pascal};
+use super::names::{Scope, escape, pascal};
 use super::queryable::{Fields, unambiguous};
 use serde_json::Value;
 
@@ -399,16 +399,8 @@ fn go_type(of: &Type) -> String {
 
 /// A Go string literal that is also valid inside backticks.
 fn quoted(text: &str) -> String {
-    let mut out = String::from('"');
-    for character in text.chars() {
-        match character {
-            '"' | '\\' => out.extend(['\\', character]),
-            ' '..='~' if character != '`' => out.push(character),
-            _ if character.is_alphabetic() => out.push(character),
-            _ => out += &format!("\\U{:08x}", u32::from(character)),
-        }
-    }
-    out + "\""
+    let is_plain = |one: char| matches!(one, ' '..='~') && one != '`' || one.is_alphabetic();
+    format!("\"{}\"", escape(text, is_plain))
 }
 
 /// Formats one paragraph whose lines all begin with a word, because `gofmt` rewrites anything that

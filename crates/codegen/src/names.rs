@@ -1,4 +1,4 @@
-//! Derives identifiers from arbitrary names.
+//! Derives identifiers and string literals from arbitrary names.
 
 use heck::{ToSnakeCase, ToUpperCamelCase};
 use quokka_core::CollectTree;
@@ -18,6 +18,20 @@ pub fn snake(name: &str) -> String {
 /// [`pascal`] for sibling names. Collisions are resolved as in [`Scope::take_all`].
 pub fn pascals(names: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
     Scope::default().take_all(names, pascal)
+}
+
+/// Escapes the contents of a Go or Python string literal. Other characters than the plain ones are
+/// written as code points.
+pub(crate) fn escape(text: &str, is_plain: impl Fn(char) -> bool) -> String {
+    let mut out = String::new();
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => out.extend(['\\', character]),
+            _ if is_plain(character) => out.push(character),
+            _ => out += &format!("\\U{:08x}", u32::from(character)),
+        }
+    }
+    out
 }
 
 /// Four digits that depend only on the name.

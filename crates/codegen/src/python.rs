@@ -2,7 +2,7 @@
 
 use super::Declared;
 use super::model::{Api, Command, Entity, Record, Type, View};
-use super::names::{Scope, pascal, snake};
+use super::names::{Scope, escape, pascal, snake};
 use super::queryable::Fields;
 use serde_json::Value;
 
@@ -445,16 +445,7 @@ fn quoted(text: &str) -> String {
 }
 
 fn escaped(text: &str) -> String {
-    let mut out = String::new();
-    for character in text.chars() {
-        match character {
-            '"' | '\\' => out.extend(['\\', character]),
-            ' '..='~' => out.push(character),
-            _ if character.is_alphanumeric() => out.push(character),
-            _ => out += &format!("\\U{:08x}", u32::from(character)),
-        }
-    }
-    out
+    escape(text, |one| matches!(one, ' '..='~') || one.is_alphanumeric())
 }
 
 /// Uses `#:`, which documentation tools read and type checkers never treat as a directive.
