@@ -8,15 +8,15 @@ use super::fault::{self, Explained};
 use super::host::Host;
 use super::imports::Imports;
 use super::memory::Memory;
-use super::prelude::{Prelude, SavedPrelude};
+use super::prelude::Prelude;
 use super::scratch::Scratch;
 use super::sources::{module_file, reachable_texts};
 use super::{runtime, web};
 use crate::contract::name_unique;
 use crate::integers::Integers;
-use crate::js::large::record::{Recorder, SavedRecorder};
+use crate::js::large::record::Recorder;
 use crate::js::large::residents::Residents;
-use crate::js::process::protocol::{Manifest, Problem};
+use crate::js::process::protocol::{DocumentCommand, Manifest, Problem, Settings};
 use crate::schema::Schema;
 use crate::{Functions, Schemas};
 use quokka_core::execute::{HandlerFaultKind, Trace};
@@ -44,32 +44,31 @@ type Intrinsics = (
 
 /// A loaded module. Fields are declared in drop order: values must be dropped before their engine.
 pub(crate) struct Module {
-    commands: BTreeMap<CommandName, Command>,
-    state_schema: Option<Rc<Schema>>,
-    reshape_names: Vec<String>,
-    unique: Vec<String>,
-    pub has_expiry: bool,
-    prelude: SavedPrelude,
+    /// What its exports declare.
+    pub declared: Exports,
+    prelude: Persistent<Prelude<'static>>,
     namespace: Persistent<Object<'static>>,
     scratch: Persistent<Object<'static>>,
     residents: RefCell<Residents>,
-    recorder: RefCell<Option<SavedRecorder>>,
+    recorder: RefCell<Option<Persistent<Recorder<'static>>>>,
     /// The functions that re-evaluate the module. `None` if it is stateless, or if each command
     /// needs its own realm.
     functions: Option<Persistent<Array<'static>>>,
     forms: KnownForms,
-    context: Context,
-    host: Rc<Host>,
-    entity_type: EntityType,
-    is_view: bool,
-    file: String,
+    /// The context in which it runs.
+    pub context: Context,
+    /// The state of its host functions.
+    pub host: Rc<Host>,
+    pub entity_type: EntityType,
+    pub settings: Settings,
+    pub file: String,
     files: Rc<BTreeMap<String, String>>,
     /// Whether a realm that can run only one command has done so.
     is_used_up: Cell<bool>,
     /// The number of events of promises.
     promises: Rc<Cell<u64>>,
-    memory: Rc<Memory>,
-    is_dev: bool,
+    /// The memory budget of its engine.
+    pub memory: Rc<Memory>,
 }
 
 impl Module {
@@ -79,13 +78,12 @@ impl Module {
         from: &LoadContext,
     ) -> Result<(Module, Manifest), Vec<Problem>> {
         let file = module_file(from.files(), entity_type.as_str());
-        let broken = |error: Error| {
-            vec![Problem { file: file.clone(), place: None, message: error.to_string() }]
-        };
-        let memory = Memory::new(from.memory_limit);
+        let broken = |error: Error| vec![Problem::new(&file, error.to_string())];
+        let settings = from.settings;
+        let memory = Memory::new(settings.memory_limit);
         let runtime = Runtime::new_with_alloc(memory.allocator()).map_err(broken)?;
         runtime.set_max_stack_size(STACK_MAX);
-        let host = Rc::new(Host::new(entity_type, from.random, from.are_views));
+        let host = Rc::new(Host::new(entity_type, settings.random, settings.are_views));
         let (shared, watched) = (from.shared.clone(), host.clone());
         runtime.set_interrupt_handler(Some(Box::new(move || {
             shared.is_overrun() || watched.is_halted()
@@ -101,7 +99,7 @@ impl Module {
             web::install(&ctx, &sources, host.clone()).map_err(broken)?;
             let scratch = Scratch::new(&ctx, &sources).map_err(broken)?;
             let prelude =
-                Prelude::run(&ctx, &host, &scratch, &sources, from.is_dev).map_err(broken)?;
+                Prelude::run(&ctx, &host, &scratch, &sources, settings.is_dev).map_err(broken)?;
             let evaluated = evaluate(&ctx, &file, &imports)?;
             let exports = exports::read(&evaluated.namespace, &file, from.files(), &prelude)?;
             let document_commands =
@@ -116,122 +114,73 @@ impl Module {
             scratch.set(global).map_err(broken)?;
             let scratch = Persistent::save(&ctx, scratch.0);
             let namespace = Persistent::save(&ctx, evaluated.namespace);
-            let prelude = SavedPrelude::new(&ctx, prelude);
+            let prelude = Persistent::save(&ctx, prelude);
             Ok((exports, document_commands, prelude, namespace, scratch, functions, forms))
         });
-        let (exports, document_commands, prelude, namespace, scratch, functions, forms) = loaded?;
-        let Exports {
-            commands,
-            state_schema,
-            entity_id_max,
-            reshape,
-            reshape_names,
-            unique,
-            query,
-            expires,
-            lifetime,
-        } = exports;
-        let reading = commands.iter().filter(|(_, command)| command.reads);
-        let internal = commands.iter().filter(|(_, command)| command.is_internal);
-        let transactions = commands.iter().filter(|(_, command)| !command.uses.is_empty());
-        let manifest = Manifest {
-            commands: commands
-                .iter()
-                .map(|(name, command)| (name.clone(), command.creates))
-                .collect_tree(),
-            document_commands: document_commands.unwrap_or_default(),
-            entity_id_max,
-            reads: reading.map(|(name, _)| name.clone()).collect_tree(),
-            internal: internal.map(|(name, _)| name.clone()).collect_tree(),
-            uses: transactions
-                .map(|(name, command)| (name.clone(), command.uses.clone()))
-                .collect_tree(),
-            query,
-            lifetime,
+        let (declared, document_commands, prelude, namespace, scratch, functions, forms) = loaded?;
+        let module = Module {
+            declared,
+            prelude,
+            namespace,
+            scratch,
+            residents: RefCell::default(),
+            recorder: RefCell::default(),
+            functions,
+            forms,
+            context,
+            host,
+            entity_type: entity_type.clone(),
+            settings,
+            file,
+            files: from.files().clone(),
+            is_used_up: Cell::new(false),
+            promises,
+            memory,
+        };
+        let manifest = module.manifest(document_commands.unwrap_or_default(), &imports);
+        Ok((module, manifest))
+    }
+
+    /// Describes the module for the server, without the results of lints.
+    fn manifest(
+        &self,
+        document_commands: BTreeMap<CommandName, DocumentCommand>,
+        imports: &Imports,
+    ) -> Manifest {
+        let Exports { commands, reshape, unique, expires, lifetime, .. } = &self.declared;
+        let all = || commands.iter().map(|(name, command)| (name.clone(), command));
+        let transactions = all().filter(|(_, command)| !command.uses.is_empty());
+        let sources = unique.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+        Manifest {
+            commands: all().map(|(name, command)| (name, command.creates)).collect_tree(),
+            document_commands,
+            entity_id_max: self.declared.entity_id_max,
+            reads: all().filter_map(|(name, it)| it.reads.then_some(name)).collect_tree(),
+            internal: all().filter_map(|(name, it)| it.is_internal.then_some(name)).collect_tree(),
+            uses: transactions.map(|(name, command)| (name, command.uses.clone())).collect_tree(),
+            query: self.declared.query.clone(),
+            lifetime: *lifetime,
             shape: reshape.len() as u32,
-            reshape_names: reshape_names.clone(),
-            functions: Functions { reshape, unique: unique.keys().cloned().collect() },
-            unique: name_unique(
-                unique.iter().map(|(name, text)| (name.as_str(), text.as_str())),
-                expires.as_deref(),
-                lifetime,
-            ),
+            reshape_names: self.declared.reshape_names.clone(),
+            functions: Functions {
+                reshape: reshape.clone(),
+                unique: unique.keys().cloned().collect(),
+            },
+            unique: name_unique(sources, expires.as_deref(), *lifetime),
             schemas: Schemas {
-                state: state_schema.as_deref().map(Schema::text),
-                commands: commands
-                    .iter()
-                    .map(|(name, one)| (name.clone(), one.schemas()))
-                    .collect_tree(),
+                state: self.state_schema().map(Schema::text),
+                commands: all().map(|(name, command)| (name, command.schemas())).collect_tree(),
             },
             imports: imports.found.borrow().clone(),
-            slow: forms.as_ref().as_ref().err().cloned(),
+            slow: self.forms.as_ref().as_ref().err().cloned(),
             mistakes: Vec::new(),
             set_fields: BTreeSet::new(),
-        };
-        let (entity_type, files) = (entity_type.clone(), from.files().clone());
-        let (residents, recorder) = Default::default();
-        Ok((
-            Module {
-                commands,
-                state_schema,
-                reshape_names,
-                unique: unique.into_keys().collect(),
-                has_expiry: lifetime.expires,
-                prelude,
-                namespace,
-                scratch,
-                residents,
-                recorder,
-                functions,
-                forms,
-                context,
-                host,
-                entity_type,
-                is_view: from.are_views,
-                file,
-                files,
-                is_used_up: Cell::new(false),
-                promises,
-                memory,
-                is_dev: from.is_dev,
-            },
-            manifest,
-        ))
-    }
-
-    /// The entity type of the module.
-    pub(crate) fn entity_type(&self) -> &EntityType {
-        &self.entity_type
-    }
-
-    /// Whether it is the wrapper of a view.
-    pub(crate) fn is_view(&self) -> bool {
-        self.is_view
-    }
-
-    /// The module's file.
-    pub(crate) fn file(&self) -> &str {
-        &self.file
-    }
-
-    /// The context in which the module runs.
-    pub(crate) fn context(&self) -> &Context {
-        &self.context
-    }
-
-    /// The memory budget of the module's engine.
-    pub(crate) fn memory(&self) -> &Memory {
-        &self.memory
-    }
-
-    /// The state of the module's host functions.
-    pub(crate) fn host(&self) -> &Host {
-        &self.host
+        }
     }
 
     /// Looks up a command.
     pub(crate) fn command(&self, name: &CommandName) -> Option<&Command> {
-        self.commands.get(name)
+        self.declared.commands.get(name)
     }
 
     /// A command's handler, its definition object and the module's exports, from an instance that
@@ -271,12 +220,8 @@ impl Module {
 
     /// The property of `reshape` that migrates a state of this schema version: a name or an index.
     pub(crate) fn reshape_key(&self, shape: u32) -> String {
-        self.reshape_names.get(shape as usize).cloned().unwrap_or_else(|| shape.to_string())
-    }
-
-    /// The names of the functions of `unique`.
-    pub(crate) fn unique(&self) -> &[String] {
-        &self.unique
+        let name = self.declared.reshape_names.get(shape as usize);
+        name.cloned().unwrap_or_else(|| shape.to_string())
     }
 
     /// Whether this realm can run more than one command.
@@ -293,19 +238,19 @@ impl Module {
     pub(crate) fn recorder<'js>(&self, ctx: &Ctx<'js>) -> Result<Recorder<'js>, Error> {
         let mut saved = self.recorder.borrow_mut();
         if saved.is_none() {
-            *saved = Some(Recorder::new(ctx)?.save(ctx));
+            *saved = Some(Persistent::save(ctx, Recorder::new(ctx)?));
         }
-        saved.as_ref().ok_or(Error::Unknown)?.restore(ctx)
+        saved.clone().ok_or(Error::Unknown)?.restore(ctx)
     }
 
     /// The state schema.
     pub(crate) fn state_schema(&self) -> Option<&Schema> {
-        self.state_schema.as_deref()
+        self.declared.state_schema.as_deref()
     }
 
     /// The `BigInt` fields of the state, or `None` if the schema declares none.
     pub(crate) fn integers(&self) -> Option<&Integers> {
-        self.state_schema.as_deref().and_then(Schema::integers)
+        self.state_schema().and_then(Schema::integers)
     }
 
     /// Whether a command has left something behind, so that the realm must be recreated. Commands
@@ -330,7 +275,7 @@ impl Module {
 
     /// The prelude functions of this realm.
     pub(crate) fn prelude<'js>(&self, ctx: &Ctx<'js>) -> Result<Prelude<'js>, Error> {
-        self.prelude.restore(ctx)
+        self.prelude.clone().restore(ctx)
     }
 
     /// Converts an engine error into a fault with file and line.
@@ -376,10 +321,5 @@ impl Module {
         let column = column.saturating_sub(shift(&file, line)).max(1);
         let message = format!("{file}:{line}:{column}: {message}");
         HandlerFault { kind, message, trace: Some(Box::new(Trace { file, line, column, stack })) }
-    }
-
-    /// `handlers.dev`: whether a rejection that is not thrown fails the command.
-    pub(crate) fn is_dev(&self) -> bool {
-        self.is_dev
     }
 }
