@@ -146,19 +146,22 @@ impl LiveView {
         self.reason.as_deref().or_else(|| self.building.as_ref()?.reason.as_deref())
     }
 
+    /// Those of the positions that are in its source types.
+    pub(crate) fn own_positions<'w>(
+        &self,
+        positions: &'w [(Partition, u64)],
+    ) -> impl Iterator<Item = &'w (Partition, u64)> {
+        positions.iter().filter(|(partition, _)| self.definition.is_from(&partition.entity_type))
+    }
+
     /// Builds the request that asks the owner whether it applies these events before the deadline.
     pub(crate) fn progress_request(
         &self,
         wanted: &[(Partition, u64)],
         until: Instant,
     ) -> ProgressRequest {
-        let of_view =
-            wanted.iter().filter(|(partition, _)| self.definition.is_from(&partition.entity_type));
-        let places = of_view
-            .map(|(partition, event_id)| {
-                (partition.entity_type.clone(), partition.shard.0, *event_id)
-            })
-            .collect();
+        let own = self.own_positions(wanted);
+        let places = own.map(|(of, at)| (of.entity_type.clone(), of.shard.0, *at)).collect();
         let wait_ms = until.saturating_duration_since(Instant::now()).as_millis() as u64;
         ProgressRequest { view: self.name.clone(), generation: self.generation, places, wait_ms }
     }

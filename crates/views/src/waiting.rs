@@ -37,10 +37,13 @@ pub struct Behind {
     pub events: u64,
 }
 
+/// The last applied event of each partition.
+type Offsets = HashMap<Partition, u64>;
+
 /// How many events are missing up to these positions. An empty partition has no offset.
 fn missing_events<'w>(
     wanted: impl IntoIterator<Item = &'w (Partition, u64)>,
-    reached: &HashMap<Partition, u64>,
+    reached: &Offsets,
 ) -> u64 {
     let missing = |(partition, event_id): &(Partition, u64)| {
         event_id.saturating_sub(reached.get(partition).copied().unwrap_or(0))
@@ -50,11 +53,7 @@ fn missing_events<'w>(
 
 impl Views {
     /// The offsets of a generation, if this node updates it and knows them.
-    fn reached_here(
-        &self,
-        view: &EntityType,
-        generation: u32,
-    ) -> Option<Arc<HashMap<Partition, u64>>> {
+    fn reached_here(&self, view: &EntityType, generation: u32) -> Option<Arc<Offsets>> {
         self.update_tasks().get(&(view.clone(), generation))?.progress().borrow().reached.clone()
     }
 
@@ -65,7 +64,7 @@ impl Views {
         view: &EntityType,
         generation: u32,
         sink: &dyn Sink,
-    ) -> Result<HashMap<Partition, u64>, SinkError> {
+    ) -> Result<Offsets, SinkError> {
         if let Some(reached) = self.reached_here(view, generation) {
             return Ok(HashMap::clone(&reached));
         }
@@ -78,14 +77,14 @@ impl Views {
     pub async fn consumed_up_to(
         &self,
         entity_type: &EntityType,
-    ) -> Result<Option<HashMap<Partition, u64>>, String> {
+    ) -> Result<Option<Offsets>, String> {
         let unknown = |view: &EntityType, reason: &dyn std::fmt::Display| {
             format!("the position of the view {view} is unknown: {reason}")
         };
         if let Some((view, reason)) = self.0.unavailable.load().iter().next() {
             return Err(unknown(view, reason));
         }
-        let mut least: Option<HashMap<Partition, u64>> = None;
+        let mut least: Option<Offsets> = None;
         for view in self.live().values() {
             let building = view.building.as_ref().map(|it| (it.number, &it.definition, &it.reason));
             for (number, definition, reason) in
@@ -141,67 +140,66 @@ impl Views {
         wanted: &[(Partition, u64)],
         until: Instant,
     ) -> Result<Option<Arc<LiveView>>, Behind> {
-        let mut behind = Behind { events: 0 };
         loop {
             let Some(shown) = self.live().get(view).cloned() else { return Ok(None) };
-            let missing = |reached: &HashMap<Partition, u64>| {
-                let of_view = wanted
-                    .iter()
-                    .filter(|(partition, _)| shown.definition.is_from(&partition.entity_type));
-                missing_events(of_view, reached)
-            };
-            if missing(&HashMap::new()) == 0 {
+            let missing = |reached: &Offsets| missing_events(shown.own_positions(wanted), reached);
+            if missing(&Offsets::new()) == 0 {
                 return Ok(Some(shown));
             }
-            let is_there = |progress: &Progress| {
-                progress.reached.as_ref().is_some_and(|reached| missing(reached) == 0)
+            let key = (view.clone(), shown.generation);
+            let waited = match self.wait_here(&key, wanted, missing, until, CHECK_EVERY).await {
+                Some(waited) => waited,
+                None => self.wait_for_owner(&shown, wanted, until).await,
             };
-            let progress = self
-                .update_tasks()
-                .get(&(view.clone(), shown.generation))
-                .map(|task| task.awaited_progress(is_there));
-            let waited = match progress {
-                Some(mut progress) => {
-                    self.refresh_log(wanted, until).await;
-                    let next_check = until.min(Instant::now() + CHECK_EVERY);
-                    let is_there = timeout_at(next_check, progress.wait_for(is_there))
-                        .await
-                        .is_ok_and(|waited| waited.is_ok());
-                    behind.events = progress
-                        .borrow()
-                        .reached
-                        .as_ref()
-                        .map_or_else(|| missing(&HashMap::new()), |reached| missing(reached));
-                    is_there
-                }
-                None => {
-                    let is_there = timeout_at(
-                        until,
-                        self.0.parts.owners.ask(&shown.progress_request(wanted, until)),
-                    )
-                    .await
-                    .ok()
-                    .flatten();
-                    if is_there != Some(true) {
-                        let reached =
-                            timeout_at(until, self.reached(view, shown.generation, &*shown.sink))
-                                .await;
-                        behind.events =
-                            missing(&reached.ok().and_then(Result::ok).unwrap_or_default());
-                        if behind.events > 0 {
-                            sleep(READ_EVERY).await;
-                        }
-                    }
-                    is_there == Some(true) || behind.events == 0
-                }
-            };
-            if waited {
-                return Ok(Some(shown));
-            }
-            if Instant::now() >= until {
-                return Err(behind);
+            match waited {
+                Ok(()) => return Ok(Some(shown)),
+                Err(behind) if Instant::now() >= until => return Err(behind),
+                Err(_) => {}
             }
         }
+    }
+
+    /// Waits for at most `wait_max` until no events are `missing` in a generation. Returns `None`
+    /// if this node does not update it.
+    async fn wait_here(
+        &self,
+        generation: &(EntityType, u32),
+        wanted: &[(Partition, u64)],
+        missing: impl Fn(&Offsets) -> u64,
+        until: Instant,
+        wait_max: Duration,
+    ) -> Option<Result<(), Behind>> {
+        let is_there = |it: &Progress| it.reached.as_ref().is_some_and(|it| missing(it) == 0);
+        let mut progress = self.update_tasks().get(generation)?.awaited_progress(is_there);
+        self.refresh_log(wanted, until).await;
+        let until = until.min(Instant::now() + wait_max);
+        if let Ok(Ok(_)) = timeout_at(until, progress.wait_for(is_there)).await {
+            return Some(Ok(()));
+        }
+        let events = missing(progress.borrow().reached.as_deref().unwrap_or(&Offsets::new()));
+        Some(Err(Behind { events }))
+    }
+
+    /// Asks the owner once. Unless it confirms, checks the stored offsets, and pauses if they are
+    /// behind.
+    async fn wait_for_owner(
+        &self,
+        view: &LiveView,
+        wanted: &[(Partition, u64)],
+        until: Instant,
+    ) -> Result<(), Behind> {
+        let request = view.progress_request(wanted, until);
+        if let Ok(Some(true)) = timeout_at(until, self.0.parts.owners.ask(&request)).await {
+            return Ok(());
+        }
+        let read = timeout_at(until, self.reached(&view.name, view.generation, &*view.sink)).await;
+        let reached = read.ok().and_then(Result::ok).unwrap_or_default();
+        let events = missing_events(view.own_positions(wanted), &reached);
+        if events == 0 {
+            return Ok(());
+        }
+        sleep(READ_EVERY).await;
+        Err(Behind { events })
     }
 
     /// Waits until a generated view has copied the existing documents. Its first generation is live
@@ -237,29 +235,13 @@ impl Views {
             return self.is_in_use(&request.view).await;
         }
         let key = (request.view.clone(), request.generation);
-        let partition = |entity_type: &EntityType, shard| Partition {
-            entity_type: entity_type.clone(),
-            shard: ShardId(shard),
+        let position = |(entity_type, shard, event_id): &(EntityType, u16, u64)| {
+            (Partition { entity_type: entity_type.clone(), shard: ShardId(*shard) }, *event_id)
         };
-        let positions: Vec<(Partition, u64)> = request
-            .places
-            .iter()
-            .map(|(entity_type, shard, event_id)| (partition(entity_type, *shard), *event_id))
-            .collect();
+        let positions = Vec::from_iter(request.places.iter().map(position));
         let until = Instant::now() + Duration::from_millis(request.wait_ms).min(PEER_WAIT_MAX);
-        let is_there = |progress: &Progress| {
-            progress
-                .reached
-                .as_ref()
-                .is_some_and(|reached| missing_events(&positions, reached) == 0)
-        };
-        let Some(mut progress) =
-            self.update_tasks().get(&key).map(|task| task.awaited_progress(is_there))
-        else {
-            return false;
-        };
-        self.refresh_log(&positions, until).await;
-        timeout_at(until, progress.wait_for(is_there)).await.is_ok_and(|waited| waited.is_ok())
+        let missing = |reached: &Offsets| missing_events(&positions, reached);
+        self.wait_here(&key, &positions, missing, until, PEER_WAIT_MAX).await == Some(Ok(()))
     }
 
     /// Polls the log immediately if another node may have committed the events, instead of waiting
@@ -360,13 +342,7 @@ impl Views {
             let Some(reached) = self.reached_here(&view.name, view.generation) else {
                 return true;
             };
-            let mut of_view = wanted
-                .iter()
-                .filter(|(partition, _)| view.definition.is_from(&partition.entity_type));
-            of_view.all(|(partition, event_id)| {
-                event_id.saturating_sub(reached.get(partition).copied().unwrap_or(0))
-                    < SYNC_EVENTS_MAX
-            })
+            view.own_positions(&wanted).all(|it| missing_events([it], &reached) < SYNC_EVENTS_MAX)
         };
         let is_slow = |view: &Arc<LiveView>| {
             self.0.slow.lock().get(&view.name).is_some_and(|until| Instant::now() < *until)
