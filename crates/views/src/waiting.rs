@@ -86,39 +86,28 @@ impl Views {
         }
         let mut least: Option<Offsets> = None;
         for view in self.live().values() {
-            let building = view.building.as_ref().map(|it| (it.number, &it.definition, &it.reason));
-            for (number, definition, reason) in
-                std::iter::once((view.generation, &view.definition, &view.reason)).chain(building)
-            {
-                if !definition.is_from(entity_type) {
+            let current = Generation {
+                number: view.generation,
+                version: String::new(),
+                status: GenerationStatus::Current,
+                definition: view.definition.clone(),
+                reason: view.reason.clone(),
+            };
+            for generation in std::iter::once(&current).chain(&view.building) {
+                if !generation.definition.is_from(entity_type) || generation.needs_history() {
                     continue;
                 }
-                let generation = Generation {
-                    number,
-                    version: String::new(),
-                    status: GenerationStatus::Current,
-                    definition: definition.clone(),
-                    reason: reason.clone(),
-                };
-                if generation.needs_history() {
-                    continue;
+                let failed = |error: SinkError| unknown(&view.name, &error);
+                let sink = self.sink(&view.name, generation).map_err(failed)?;
+                let reached = self.reached(&view.name, generation.number, &*sink).await;
+                let mut reached = reached.map_err(failed)?;
+                if let Some(least) = &least {
+                    reached.retain(|partition, _| least.contains_key(partition));
+                    reached
+                        .iter_mut()
+                        .for_each(|(of, event_id)| *event_id = least[of].min(*event_id));
                 }
-                let sink = self
-                    .sink(&view.name, &generation)
-                    .map_err(|error| unknown(&view.name, &error))?;
-                let reached = self
-                    .reached(&view.name, number, &*sink)
-                    .await
-                    .map_err(|error| unknown(&view.name, &error))?;
-                least = Some(match least {
-                    None => reached,
-                    Some(least) => least
-                        .into_iter()
-                        .filter_map(|(partition, event_id)| {
-                            Some((partition.clone(), event_id.min(*reached.get(&partition)?)))
-                        })
-                        .collect(),
-                });
+                least = Some(reached);
             }
         }
         Ok(least)
