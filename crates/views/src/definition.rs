@@ -230,7 +230,7 @@ impl Definition {
         faults
     }
 
-    /// Validates the number of columns, the indexes and the search.
+    /// Validates the number of columns, the indexes, the search and the totals.
     pub(crate) fn layout_faults(&self) -> Vec<Fault<'_>> {
         let mut faults = Vec::new();
         if self.columns.len() > COLUMNS_MAX || self.indexes.len() > INDEXES_MAX {
@@ -250,6 +250,7 @@ impl Definition {
         if self.loose && self.search.is_empty() {
             faults.push((vec!["loose"], "loose requires at least one column in search".into()));
         }
+        faults.extend(self.total_faults());
         faults
     }
 

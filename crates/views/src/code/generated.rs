@@ -185,8 +185,7 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
     }
     if errors.is_empty() {
         definition.index_totals();
-        let faults = [definition.layout_faults(), definition.total_faults()].concat();
-        errors.extend(faults.into_iter().map(|(_, message)| message));
+        errors.extend(definition.layout_faults().into_iter().map(|(_, message)| message));
         if definition.columns.len() > METADATA.len() {
             definition.columns.insert(UNFIT.into(), Kind::String);
             definition.indexes.push(vec![UNFIT.into()]);

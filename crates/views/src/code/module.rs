@@ -24,6 +24,7 @@ use quokka_handler::{HandlerSet, Handlers, HandlersUnavailable};
 use quokka_platform::task::{self, BoxFuture};
 use quokka_storage::log::Entry;
 use serde_json::value::RawValue;
+use serde_path_to_error::Segment;
 use sha2::{Digest, Sha256};
 use std::path::Path;
 use std::sync::Arc;
@@ -202,19 +203,24 @@ pub fn load<'a>(
         for (name, handlers) in loaded {
             let file = js::module_file(&own.files, name.as_str());
             let source = own.files.get(&file).map(String::as_str).unwrap_or_default();
-            let defined = define(&*handlers, known)
-                .await
-                .map_err(|error| LoadError::Process(error.to_string()))?;
-            let definition = match defined {
+            let problem = |words: &[&str], message| Problem {
+                file: file.clone(),
+                place: js::locate(source, words),
+                message,
+            };
+            let declared = run(&*handlers, "define", Json::null()).await;
+            let declared = declared.map_err(|error| LoadError::Process(error.to_string()))?;
+            let definition = match define(declared, known, problem) {
                 Ok(definition) => Arc::new(definition),
-                Err(faults) => {
-                    problems.extend(faults.into_iter().map(|(words, message)| {
-                        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-                        Problem { file: file.clone(), place: js::locate(source, &words), message }
-                    }));
+                Err(found) => {
+                    problems.extend(found);
                     continue;
                 }
             };
+            let fields = handlers.set_fields().into_iter();
+            let unknown_columns = fields.filter(|name| definition.column(name).is_none());
+            let unknown_columns =
+                unknown_columns.map(|name| problem(&["set", name], definition.no_column(name)));
             let version = handlers.version().0.to_string();
             let unwrapped = |warning: &String| warning.replacen(&wrapped_directory, &directory, 1);
             let warnings: Vec<String> = handlers.warnings().iter().map(unwrapped).collect();
@@ -225,27 +231,12 @@ pub fn load<'a>(
                 version,
                 files: Some(files.clone()),
                 warnings,
-                problems: unknown_columns(&handlers.set_fields(), &definition, &file, source),
+                problems: unknown_columns.collect(),
                 map: Arc::new(JsMap { handlers, definition, chunk_events_max: EVENTS_MAX.into() }),
             });
         }
         if problems.is_empty() { Ok(modules) } else { Err(LoadError::Sources(problems)) }
     })
-}
-
-/// One problem for each field of `set` that is not a column.
-fn unknown_columns(
-    fields: &[&str],
-    definition: &Definition,
-    file: &str,
-    source: &str,
-) -> Vec<Problem> {
-    let problem = |name: &&str| Problem {
-        file: file.to_owned(),
-        place: js::locate(source, &["set", name]),
-        message: definition.no_column(name),
-    };
-    fields.iter().filter(|name| definition.column(name).is_none()).map(problem).collect()
 }
 
 /// The files to store with the views. They are part of a release's digest, which an `.mjs` file
@@ -278,29 +269,24 @@ fn wrapped(own: &Sources) -> Sources {
 /// An error message, with the tokens that locate it in the module's source.
 type Fault = (Vec<String>, String);
 
-/// Returns a module's definition, or all of its errors.
-async fn define(
-    handlers: &dyn Handlers,
+/// Returns a module's definition, or all of its errors, given the result of its command `define`.
+fn define(
+    declared: Result<Json, String>,
     known: Option<&KnownNames>,
-) -> Result<Result<Definition, Vec<Fault>>, HandlersUnavailable> {
-    let defined = match run(handlers, "define", Json::null()).await? {
-        Ok(returned) => read_declaration(returned.parse().unwrap_or_default()),
-        Err(message) => {
-            // Drop the location: it refers to the wrapper, which users never see.
-            let text = message.split_once("TypeError: ").map_or(&*message, |(_, text)| text);
-            Err((vec!["default".to_owned()], text.to_owned()))
-        }
-    };
-    let definition = match defined {
-        Ok(definition) => definition,
-        Err(fault) => return Ok(Err(vec![fault])),
-    };
-    let owned = |(words, message): (Vec<&str>, String)| {
-        (words.into_iter().map(str::to_owned).collect(), message)
-    };
-    let all = |known| [definition.faults(known), definition.total_faults()].concat();
-    let faults: Vec<Fault> = known.into_iter().flat_map(all).map(owned).collect();
-    Ok(if faults.is_empty() { Ok(definition) } else { Err(faults) })
+    problem: impl Fn(&[&str], String) -> Problem,
+) -> Result<Definition, Vec<Problem>> {
+    let declared = declared.map_err(|message| {
+        // Drop the location: it refers to the wrapper, which users never see.
+        let text = message.split_once("TypeError: ").map_or(&*message, |(_, text)| text);
+        vec![problem(&["default"], text.to_owned())]
+    })?;
+    let definition =
+        read_declaration(declared.parse().unwrap_or_default()).map_err(|(words, message)| {
+            vec![problem(&Vec::from_iter(words.iter().map(String::as_str)), message)]
+        })?;
+    let faults = known.into_iter().flat_map(|known| definition.faults(known));
+    let problems = Vec::from_iter(faults.map(|(words, message)| problem(&words, message)));
+    if problems.is_empty() { Ok(definition) } else { Err(problems) }
 }
 
 /// Parses what a view declares.
@@ -312,24 +298,20 @@ pub(crate) fn read_declaration(mut declared: serde_json::Value) -> Result<Defini
         return Err((vec![name.clone()], message));
     }
     let weights = search::take_weights(&mut declared).map_err(|it| (vec!["search".into()], it))?;
-    let mut definition = Definition { weights, ..read(declared)? };
+    let mut definition: Definition =
+        serde_path_to_error::deserialize(declared).map_err(fault_of)?;
+    definition.weights = weights;
     definition.index_totals();
     Ok(definition)
 }
 
-fn read<T: serde::de::DeserializeOwned>(declared: serde_json::Value) -> Result<T, Fault> {
-    use serde_path_to_error::Segment;
-    serde_path_to_error::deserialize(declared).map_err(|error| {
-        let word = |segment: &Segment| {
-            if let Segment::Map { key } = segment { Some(key.clone()) } else { None }
-        };
-        let words: Vec<String> = error.path().iter().filter_map(word).collect();
-        let message = error.inner().to_string();
-        (
-            words.clone(),
-            if words.is_empty() { message } else { format!("{}: {message}", words.join(".")) },
-        )
-    })
+fn fault_of(error: serde_path_to_error::Error<serde_json::Error>) -> Fault {
+    let word = |segment: &Segment| {
+        if let Segment::Map { key } = segment { Some(key.clone()) } else { None }
+    };
+    let words: Vec<String> = error.path().iter().filter_map(word).collect();
+    let path = if words.is_empty() { String::new() } else { words.join(".") + ": " };
+    (words, format!("{path}{}", error.inner()))
 }
 
 fn in_directory(own: &Sources, problem: Problem) -> Problem {

@@ -120,7 +120,7 @@ impl View {
         let name = EntityType::new(&view).map_err(|error| failed(vec![error.to_string()]))?;
         let definition =
             read_declaration(definition).map_err(|(_, message)| failed(vec![message]))?;
-        let faults = [definition.faults(known), definition.total_faults()].concat();
+        let faults = definition.faults(known);
         let errors: Vec<String> = faults.into_iter().map(|(_, message)| message).collect();
         if !errors.is_empty() {
             return Err(failed(errors));

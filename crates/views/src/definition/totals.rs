@@ -24,7 +24,7 @@ impl Definition {
     }
 
     /// Validates the totals, and returns all errors.
-    pub(crate) fn total_faults(&self) -> Vec<Fault<'_>> {
+    pub(super) fn total_faults(&self) -> Vec<Fault<'_>> {
         let mut faults = Vec::new();
         let mut fail =
             |message: String| faults.push((vec!["totals"], format!("totals: {message}")));
