@@ -310,7 +310,7 @@ impl Sink for Database {
     }
 
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError> {
-        self.write_rows(documents, &[]).await
+        self.write_rows(documents, &[], None).await
     }
 
     async fn replace(&self, documents: &[Document]) -> Result<bool, SinkError> {

@@ -133,7 +133,7 @@ impl SourceIndex for Database {
         if !of_stored_rows.is_empty() {
             self.store.execute(self.insert_entries(&of_stored_rows)).await?;
         }
-        self.write_rows(documents, added).await
+        self.write_rows(documents, added, None).await
     }
 
     async fn entries(&self, sources: &[String]) -> Result<Vec<Contribution>, SinkError> {

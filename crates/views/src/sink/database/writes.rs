@@ -56,18 +56,33 @@ impl Row<'_> {
 }
 
 impl Database {
-    /// See [`crate::sink::SourceIndex::write_indexed`]. Ignores the entries of other rows.
+    /// See [`crate::sink::SourceIndex::write_indexed`]. Ignores the entries of other rows. For
+    /// `version`, see [`Row::version`].
     pub(super) async fn write_rows(
         &self,
         documents: &[Document],
         added: &[Contribution],
+        version: Option<usize>,
     ) -> Result<Written, SinkError> {
         let (mut written, mut rows) = (Written::default(), Vec::new());
+        let bytes_max = self.store.write_bytes_max();
         for document in documents {
             let entries = of_row(added, &document.key);
-            rows.extend(self.fitting_row(document, entries, &mut written)?);
+            let row = self.row(document, entries, version)?;
+            if row.size <= bytes_max {
+                rows.push(row);
+            } else {
+                let reason = format!(
+                    "the row is {} bytes, over the database's limit of {bytes_max}",
+                    row.size
+                );
+                written.refused.insert(document.key.clone(), reason);
+            }
         }
-        let expected = self.affected_by(&rows);
+        // MySQL and MariaDB count a changed row twice. No row can count more than expected, so none
+        // makes up for one that was skipped.
+        let per_change = if self.store.dialect() == Dialect::Sqlite { 1 } else { 2 };
+        let expected: u64 = rows.iter().map(|row| if row.is_new() { 1 } else { per_change }).sum();
         let is_separate = self.has_words() && self.store.dialect() == Dialect::MySql;
         let mut touched = 0;
         if !is_separate {
@@ -94,29 +109,12 @@ impl Database {
     pub(super) async fn replace_rows(&self, documents: &[Document]) -> Result<bool, SinkError> {
         let is_plain = self.totals.is_empty() && !self.has_words() && !self.fails_on_conflict();
         let is_generated = documents::type_of(self.view.as_str()).is_some();
-        let version = self
-            .definition
-            .column(VERSION)
-            .filter(|_| is_plain && is_generated && !self.definition.sync);
-        let version @ Some(_) = version.map(|(column, _)| column) else { return Ok(false) };
-        let (mut written, mut rows, mut touched) = (Written::default(), Vec::new(), 0);
-        for document in documents {
-            let row = self.fitting_row(document, &[], &mut written)?;
-            rows.extend(row.map(|row| Row { version, ..row }));
+        match self.definition.column(VERSION) {
+            Some((version, _)) if is_plain && is_generated && !self.definition.sync => {
+                Ok(self.write_rows(documents, &[], Some(version)).await? == Written::default())
+            }
+            _ => Ok(false),
         }
-        // No row can count more than expected, so none makes up for one that was skipped.
-        let expected = self.affected_by(&rows);
-        for rows in self.for_statements(rows) {
-            touched += self.write_batch(&rows).await?;
-        }
-        Ok(touched == expected && written.refused.is_empty())
-    }
-
-    /// The number of affected rows if all of these are written.
-    fn affected_by(&self, rows: &[Row<'_>]) -> u64 {
-        // MySQL and MariaDB count a changed row twice.
-        let per_change = if self.store.dialect() == Dialect::Sqlite { 1 } else { 2 };
-        rows.iter().map(|row| if row.is_new() { 1 } else { per_change }).sum()
     }
 
     /// Writes rows that fit in one statement, and returns the number of affected rows. A server
@@ -177,42 +175,26 @@ impl Database {
         own.chain(self.columns.iter().map(String::as_str)).chain([REVISION]).collect()
     }
 
-    /// The values of those columns for a row.
-    fn row(&self, document: &Document) -> Result<Vec<SqlValue>, SinkError> {
+    /// Converts a row to the values of those columns, and its entries in other tables.
+    fn row<'e>(
+        &self,
+        document: &'e Document,
+        entries: &'e [Contribution],
+        version: Option<usize>,
+    ) -> Result<Row<'e>, SinkError> {
         let origin = encode_origin(document)?;
         let first = [text(&document.key), text(&origin), SqlValue::Bool(Some(!document.exists()))];
         let terms = || Vec::from_iter(document.search_terms(&self.definition));
         let words = self.has_words().then(|| text(&terms().join(" ")));
-        Ok(first
-            .into_iter()
-            .chain(words)
-            .chain(document.values.iter().map(sql))
-            .chain([number(document.revision)])
-            .collect())
-    }
-
-    /// The row, or `None` if it is too large for the database.
-    fn fitting_row<'e>(
-        &self,
-        document: &'e Document,
-        entries: &'e [Contribution],
-        written: &mut Written,
-    ) -> Result<Option<Row<'e>>, SinkError> {
-        let (values, bytes_max) = (self.row(document)?, self.store.write_bytes_max());
+        let columns = document.values.iter().map(sql).chain([number(document.revision)]);
+        let values = Vec::from_iter(first.into_iter().chain(words).chain(columns));
         let elements = Vec::from_iter(self.element_tables().flat_map(|it| it.entries(document)));
         // The statements for each total name the key twice more.
         let size = values.iter().map(weight).sum::<usize>()
             + 2 * self.totals.len() * document.key.len()
             + elements.iter().flat_map(|entry| &entry.values).map(weight).sum::<usize>()
             + source_index::weight(entries);
-        if size > bytes_max {
-            written.refused.insert(
-                document.key.clone(),
-                format!("the row is {size} bytes, over the database's limit of {bytes_max}"),
-            );
-            return Ok(None);
-        }
-        Ok(Some(Row { values, entries, elements, size, document, version: None }))
+        Ok(Row { values, entries, elements, size, document, version })
     }
 
     /// Writes the rows of a searchable view in MySQL, and returns the number of affected rows. If a
