@@ -49,8 +49,9 @@ pub(super) fn parse_partition(name: &str) -> Option<Partition> {
 }
 
 /// The origin of a row, as every sink stores it.
-pub(super) fn encode_origin(document: &Document) -> Result<String, SinkError> {
-    serde_json::to_string(&document.origin).map_err(|error| SinkError::new(error.to_string()))
+pub(super) fn encode_origin(document: &Document) -> String {
+    // Serializing strings and integers cannot fail.
+    serde_json::to_string(&document.origin).unwrap_or_default()
 }
 
 /// The result of writing rows.

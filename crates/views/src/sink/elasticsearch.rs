@@ -130,7 +130,7 @@ impl SearchSink {
         self.server.send(Method::POST, &path, Body::Lines(lines)).await
     }
 
-    fn action<'d>(&self, document: &'d Document) -> Result<Action<'d>, SinkError> {
+    fn action<'d>(&self, document: &'d Document) -> Action<'d> {
         let (id, version) = (id(&document.key), document.revision);
         // Servers briefly keep the version of a removed document, and reject lower versions.
         let action = if version == 1 {
@@ -139,9 +139,9 @@ impl SearchSink {
             json!({ "index": { "_id": id, "version": version, "version_type": "external" } })
         };
         let mut lines = format!("{action}\n");
-        self.write_document(&mut lines, document)?;
+        self.write_document(&mut lines, document);
         lines.push('\n');
-        Ok(Action { key: &document.key, lines })
+        Action { key: &document.key, lines }
     }
 
     /// Why a row can never be written, if that is the case.
@@ -328,7 +328,7 @@ impl Sink for SearchSink {
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError> {
         let mut written = Written::default();
         let actions = documents.iter().map(|document| self.action(document));
-        self.write_actions(actions.collect::<Result<_, _>>()?, &mut written).await?;
+        self.write_actions(actions.collect(), &mut written).await?;
         Ok(written)
     }
 

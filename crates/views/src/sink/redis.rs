@@ -191,7 +191,7 @@ impl RedisSink {
         let (mut written, mut call, mut bytes) = (Written::default(), WRITE.prepare_invoke(), 0);
         for (number, document) in documents.iter().enumerate() {
             let key = &document.key;
-            bytes += self.pass_row(&mut call, document)?;
+            bytes += self.pass_row(&mut call, document);
             if self.definition.ttl.is_some() {
                 // The write extends the life of the row, and so must that of all its entries.
                 let all = Vec::from_iter(Contribution::all(key, &document.origin));
@@ -208,13 +208,9 @@ impl RedisSink {
     }
 
     /// Adds a row to the arguments of `write.lua`, and returns the size of its values.
-    fn pass_row(
-        &self,
-        call: &mut ScriptInvocation<'_>,
-        document: &Document,
-    ) -> Result<usize, SinkError> {
+    fn pass_row(&self, call: &mut ScriptInvocation<'_>, document: &Document) -> usize {
         call.key(self.document(&document.key)).key(self.origin(&document.key));
-        call.arg(document.revision).arg(encode_origin(document)?);
+        call.arg(document.revision).arg(encode_origin(document));
         let mut fields = Vec::new();
         if document.exists() {
             let columns = self.definition.columns.keys().zip(&document.values);
@@ -225,7 +221,7 @@ impl RedisSink {
         for (name, value) in &fields {
             call.arg(name).arg(value);
         }
-        Ok(fields.iter().map(|(_, value)| value.len()).sum())
+        fields.iter().map(|(_, value)| value.len()).sum()
     }
 
     /// Adds the entries of that row.

@@ -68,7 +68,7 @@ impl Database {
         let bytes_max = self.store.write_bytes_max();
         for document in documents {
             let entries = of_row(added, &document.key);
-            let row = self.row(document, entries, version)?;
+            let row = self.row(document, entries, version);
             if row.size <= bytes_max {
                 rows.push(row);
             } else {
@@ -181,8 +181,8 @@ impl Database {
         document: &'e Document,
         entries: &'e [Contribution],
         version: Option<usize>,
-    ) -> Result<Row<'e>, SinkError> {
-        let origin = encode_origin(document)?;
+    ) -> Row<'e> {
+        let origin = encode_origin(document);
         let first = [text(&document.key), text(&origin), SqlValue::Bool(Some(!document.exists()))];
         let terms = || Vec::from_iter(document.search_terms(&self.definition));
         let words = self.has_words().then(|| text(&terms().join(" ")));
@@ -194,7 +194,7 @@ impl Database {
             + 2 * self.totals.len() * document.key.len()
             + elements.iter().flat_map(|entry| &entry.values).map(weight).sum::<usize>()
             + source_index::weight(entries);
-        Ok(Row { values, entries, elements, size, document, version })
+        Row { values, entries, elements, size, document, version }
     }
 
     /// Writes the rows of a searchable view in MySQL, and returns the number of affected rows. If a

@@ -5,8 +5,8 @@ use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS};
 use crate::definition::KEY;
 use crate::definition::value::{Kind, Value};
 use crate::rows::merge::{Document, Origin};
+use crate::sink::Contribution;
 use crate::sink::contract::encode_origin;
-use crate::sink::{Contribution, SinkError};
 use quokka_core::CollectTree;
 use quokka_core::json::write_string;
 use serde::Deserialize;
@@ -77,14 +77,10 @@ impl SearchSink {
         json!({ "dynamic": "strict", "properties": properties })
     }
 
-    pub(super) fn write_document(
-        &self,
-        out: &mut String,
-        document: &Document,
-    ) -> Result<(), SinkError> {
+    pub(super) fn write_document(&self, out: &mut String, document: &Document) {
         out.push_str("{\"key\":");
         write_string(out, &document.key);
-        let origin = encode_origin(document)?;
+        let origin = encode_origin(document);
         out.push_str(&format!(",\"{DELETED}\":{},\"{ORIGIN}\":", !document.exists()));
         write_string(out, &origin);
         let columns = || self.definition.columns.keys().zip(&document.values);
@@ -112,7 +108,6 @@ impl SearchSink {
             )
             .collect_tree();
         out.push_str(&format!(",\"{EXACT}\":{}}}", json!(times)));
-        Ok(())
     }
 
     pub(super) fn read_document(&self, hit: &Hit<'_>) -> Option<Document> {
