@@ -138,10 +138,7 @@ impl SearchSink {
         } else {
             json!({ "index": { "_id": id, "version": version, "version_type": "external" } })
         };
-        let mut lines = format!("{action}\n");
-        self.write_document(&mut lines, document);
-        lines.push('\n');
-        Action { key: &document.key, lines }
+        Action { key: &document.key, lines: self.bulk_lines(&action, document) }
     }
 
     /// Why a row can never be written, if that is the case.

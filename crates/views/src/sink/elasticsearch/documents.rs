@@ -7,7 +7,6 @@ use crate::definition::value::{Kind, Value};
 use crate::rows::merge::{Document, Origin};
 use crate::sink::Contribution;
 use crate::sink::contract::encode_origin;
-use quokka_core::CollectTree;
 use quokka_core::json::write_string;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -77,37 +76,34 @@ impl SearchSink {
         json!({ "dynamic": "strict", "properties": properties })
     }
 
-    pub(super) fn write_document(&self, out: &mut String, document: &Document) {
-        out.push_str("{\"key\":");
-        write_string(out, &document.key);
+    /// The lines of a bulk request that write a row with this action.
+    pub(super) fn bulk_lines(&self, action: &Json, document: &Document) -> String {
+        let mut out = format!("{action}\n{{\"key\":");
+        write_string(&mut out, &document.key);
         let origin = encode_origin(document);
         out.push_str(&format!(",\"{DELETED}\":{},\"{ORIGIN}\":", !document.exists()));
-        write_string(out, &origin);
+        write_string(&mut out, &origin);
         let columns = || self.definition.columns.keys().zip(&document.values);
         let mut words = document.search_terms(&self.definition);
         words.extend(source_terms(document));
-        if document.exists() {
-            for (name, value) in columns() {
-                if let Value::Text(text) = value
-                    && let Some(mark) = long_texts::mark(name, text)
-                {
-                    words.extend([mark, long_texts::flag(name)]);
+        let mut times = BTreeMap::new();
+        for (name, value) in columns() {
+            match value {
+                Value::Time(time) => _ = times.insert(name, *time),
+                Value::Text(text) if document.exists() => {
+                    if let Some(mark) = long_texts::mark(name, text) {
+                        words.extend([mark, long_texts::flag(name)]);
+                    }
                 }
+                _ => {}
             }
         }
         out.push_str(&format!(",\"{WORDS}\":{}", json!(words)));
         for (name, value) in columns().filter(|(_, value)| **value != Value::Null) {
             out.push_str(&format!(",\"{name}\":"));
-            value.write(out);
+            value.write(&mut out);
         }
-        let times: BTreeMap<&String, i64> = columns()
-            .filter_map(
-                |(name, value)| {
-                    if let Value::Time(time) = value { Some((name, *time)) } else { None }
-                },
-            )
-            .collect_tree();
-        out.push_str(&format!(",\"{EXACT}\":{}}}", json!(times)));
+        out + &format!(",\"{EXACT}\":{}}}\n", json!(times))
     }
 
     pub(super) fn read_document(&self, hit: &Hit<'_>) -> Option<Document> {

@@ -89,10 +89,7 @@ impl SearchSink {
         }
         let unchanged =
             json!({ "_id": id(key), "if_seq_no": hit.seq_no, "if_primary_term": hit.primary_term });
-        let mut lines = format!("{}\n", json!({ "index": unchanged }));
-        self.write_document(&mut lines, &document);
-        lines.push('\n');
-        Ok(Some(Action { key, lines }))
+        Ok(Some(Action { key, lines: self.bulk_lines(&json!({ "index": unchanged }), &document) }))
     }
 }
 
