@@ -367,6 +367,11 @@ impl Definition {
         Some(self.column(index.iter().find(|name| self.elements.contains_key(*name))?)?.0)
     }
 
+    /// Whether a column holds strings of any length. Only an index limits them.
+    pub(crate) fn may_be_long(&self, column: &str) -> bool {
+        self.columns.get(column) == Some(&Kind::String) && !self.is_indexed(column)
+    }
+
     /// Whether a column is part of an index.
     pub fn is_indexed(&self, column: &str) -> bool {
         self.indexes.iter().flatten().any(|indexed| indexed == column)

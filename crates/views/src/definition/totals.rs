@@ -12,7 +12,7 @@ impl Definition {
     /// Indexes the strings that totals group by, because only indexed strings have a length limit.
     pub(crate) fn index_totals(&mut self) {
         for name in self.totals.iter().flat_map(|total| &total.by) {
-            if self.columns.get(name) == Some(&Kind::String) && !self.is_indexed(name) {
+            if self.may_be_long(name) {
                 self.indexes.push(vec![name.clone()]);
             }
         }

@@ -10,7 +10,7 @@ use super::predicate::{Conjunction, Predicate};
 use super::scan::Scan;
 use super::scan::plan::{self, Source};
 use super::slots::Reads;
-use crate::definition::value::{Kind, Value};
+use crate::definition::value::Value;
 use crate::sink::Sink;
 use crate::sink::query::{
     self, Field, Filter, GroupField, GroupOrdering, GroupQuery, Ordering, Plan, Test,
@@ -224,9 +224,8 @@ fn check_aggregates(fields: &Fields, groups: Option<&GroupQuery>) -> Result<(), 
     let Some(groups) = groups else { return Ok(()) };
     for ordering in &groups.order {
         let GroupField::Figure(aggregate) = ordering.field else { continue };
-        let (name, definition) =
-            (fields.name(Field::Column(groups.figures[aggregate].1)), &fields.definition);
-        if definition.columns.get(name) == Some(&Kind::String) && !definition.is_indexed(name) {
+        let name = fields.name(Field::Column(groups.figures[aggregate].1));
+        if fields.definition.may_be_long(name) {
             return Err(format!(
                 "groups cannot be sorted by an aggregate of {name}: it is not indexed, so it may \
                  hold long strings. Index it, or allow scans (scans: true)"

@@ -295,7 +295,7 @@ impl ComparedFields {
 pub(crate) fn check_order(definition: &Definition, wanted: &[Ordering]) -> Result<(), String> {
     for ordering in wanted {
         let name = ordering.field.name(&definition.columns);
-        if definition.columns.get(name) == Some(&Kind::String) && !definition.is_indexed(name) {
+        if definition.may_be_long(name) {
             return Err(format!(
                 "rows cannot be ordered or grouped by {name}: it is not indexed, so it may \
                  contain long strings. Index it, or allow scans (scans: true)"

@@ -125,7 +125,7 @@ impl SearchSink {
             Aggregate::Largest => first("desc"),
         };
         let mut holds_something = json!({ "exists": { "field": field } });
-        if self.may_be_long(name) {
+        if self.definition.may_be_long(name) {
             parts["too_long"] = json!({ "filter": { "bool": { "must_not": [holds_something] } } });
             holds_something = any_of(&[holds_something, is_long(name)]);
         }

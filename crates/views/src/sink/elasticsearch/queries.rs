@@ -49,12 +49,6 @@ pub(super) fn is_long(column: &str) -> Json {
 }
 
 impl SearchSink {
-    /// Whether a column may hold [`long_texts`].
-    pub(super) fn may_be_long(&self, name: &str) -> bool {
-        self.definition.columns.get(name) == Some(&Kind::String)
-            && !self.definition.is_indexed(name)
-    }
-
     pub(super) fn field(&self, field: Field) -> String {
         let name = field.name(&self.definition.columns);
         match self.definition.column(name) {
@@ -68,7 +62,7 @@ impl SearchSink {
         for (field, test) in tests {
             let name = self.field(*field);
             let in_column = passes(&name, std::slice::from_ref(test));
-            all.push(if !self.may_be_long(&name) {
+            all.push(if !self.definition.may_be_long(&name) {
                 in_column
             } else if *test == Test::Equal(Value::Null) {
                 json!({ "bool": { "filter": [in_column], "must_not": [is_long(&name)] } })
