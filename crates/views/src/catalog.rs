@@ -121,6 +121,16 @@ fn read_entity(entity_type: Option<String>, entity_id: Option<String>) -> Option
     })
 }
 
+fn read_generation(cells: [Option<String>; 6]) -> Option<(EntityType, Generation)> {
+    use GenerationStatus::{Building, Current, Old};
+    let [view, number, version, status, definition, reason] = cells;
+    let status =
+        [Building, Current, Old].into_iter().find(|it| Some(it.as_str()) == status.as_deref())?;
+    let (number, version) = (number?.parse().ok()?, version?);
+    let definition = Arc::new(Definition::stored(&definition?).ok()?);
+    Some((EntityType::trusted(&view?), Generation { number, version, status, definition, reason }))
+}
+
 fn read_letter([entity_type, id, version, reason]: [Option<String>; 4]) -> Option<DeadLetter> {
     let entity = read_entity(entity_type, id)?;
     Some(DeadLetter { entity, version: version?.parse().ok()?, reason })
@@ -160,20 +170,9 @@ impl Catalog {
             let columns = ["view", "generation", "version", "status", "definition", "reason"];
             select.from(VIEWS).columns(columns);
             select.order_by("view", Order::Asc).order_by("generation", Order::Desc);
-            let read = |[view, number, version, status, definition, reason]: [Option<String>;
-                            6]| {
-                let status =
-                    [GenerationStatus::Building, GenerationStatus::Current, GenerationStatus::Old]
-                        .into_iter()
-                        .find(|known| Some(known.as_str()) == status.as_deref())?;
-                let (view, number, version) =
-                    (EntityType::trusted(&view?), number?.parse().ok()?, version?);
-                let definition = Arc::new(Definition::stored(&definition?).ok()?);
-                let generation = Generation { number, version, status, definition, reason };
-                Some((view, generation))
-            };
+
             let mut found: BTreeMap<EntityType, Vec<Generation>> = BTreeMap::new();
-            for (view, generation) in self.select(&select, read).await? {
+            for (view, generation) in self.select(&select, read_generation).await? {
                 found.entry(view).or_default().push(generation);
             }
             Ok(found)
@@ -318,12 +317,12 @@ impl Catalog {
     ) -> Result<(), StoreError> {
         let keys = ["view", "generation", "entity_type", "entity_id", "version"];
         let rows = letters.iter().map(|DeadLetter { entity, version, reason }| {
-            let entity = [text(entity.entity_type.as_str()), text(entity.entity_id.as_str())];
-            let key = [text(view.as_str()), number(generation.into())]
+            let of_view = [text(view.as_str()), number(generation.into())];
+            let of_entity = [text(entity.entity_type.as_str()), text(entity.entity_id.as_str())];
+            [of_view, of_entity, [number(*version), Value::String(reason.clone())]]
                 .into_iter()
-                .chain(entity)
-                .chain([number(*version)]);
-            key.chain([Value::String(reason.clone())]).collect()
+                .flatten()
+                .collect()
         });
         insert(&*self.0, DEAD_LETTERS, &keys, &["reason"], rows.collect(), IfExists::Update).await
     }
