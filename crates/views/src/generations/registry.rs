@@ -282,14 +282,11 @@ impl Views {
     fn run_update_tasks(&self, to_update: Vec<(EntityType, Generation)>) {
         let mut tasks = self.update_tasks();
         tasks.retain(|(view, number), task| {
-            let generation = to_update
-                .iter()
-                .find(|(name, generation)| name == view && generation.number == *number);
-            let is_kept = generation.is_some() && !task.has_ended();
-            if let Some((_, generation)) = generation {
-                task.set_status(generation.status);
-                task.reason.send_replace(generation.reason.clone());
-            }
+            let wanted = to_update.iter().find(|(name, it)| name == view && it.number == *number);
+            let Some((_, generation)) = wanted else { return false };
+            let is_kept = !task.has_ended();
+            task.set_status(generation.status);
+            task.reason.send_replace(generation.reason.clone());
             is_kept
         });
         for (view, generation) in to_update {
@@ -312,23 +309,13 @@ impl Views {
             (view.name.clone(), is_updated.ok().flatten() == Some(true))
         });
         let responses = join_all(requests).await;
-        let mut without_updater = self.0.without_updater.lock();
-        *without_updater = responses
-            .into_iter()
-            .map(|(view, is_updated)| {
-                let times = if is_updated {
-                    0
-                } else {
-                    without_updater.get(&view).copied().unwrap_or(0) + 1
-                };
-                (view, times)
-            })
-            .collect();
-        without_updater
-            .iter()
-            .filter(|(_, times)| **times >= UNCONFIRMED_MIN)
-            .map(|(view, _)| view.clone())
-            .collect()
+        let mut failures = self.0.without_updater.lock();
+        let failed = responses.into_iter().filter(|(_, is_updated)| !is_updated);
+        let before = std::mem::take(&mut *failures);
+        failures
+            .extend(failed.map(|(view, _)| (view.clone(), before.get(&view).unwrap_or(&0) + 1)));
+        let abandoned = failures.iter().filter(|(_, times)| **times >= UNCONFIRMED_MIN);
+        abandoned.map(|(view, _)| view.clone()).collect()
     }
 
     /// Rebuilds a view alongside its current generation, and returns the number of the new one. A
