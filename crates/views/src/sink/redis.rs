@@ -16,7 +16,6 @@
 mod source_index;
 
 use super::contract::{Contribution, SourceIndex, encode_origin, parse_partition};
-use super::source_index::{of_other_rows, of_row};
 use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
 use crate::definition::value::{Kind, Value};
 use crate::definition::{Definition, KEY};
@@ -173,40 +172,6 @@ impl RedisSink {
         format!("{}:origin:{key}", self.prefix)
     }
 
-    /// See [`SourceIndex::write_indexed`]. Each script is atomic.
-    async fn write_rows(
-        &self,
-        documents: &[Document],
-        added: &[Contribution],
-    ) -> Result<Written, SinkError> {
-        for rows in of_other_rows(added, documents).chunks(READ_MAX) {
-            let mut call = WRITE.prepare_invoke();
-            for entries in rows {
-                let key = &entries[0].key;
-                call.key(self.document(key)).key(self.origin(key)).arg(0).arg("").arg(0);
-                self.pass_entries(&mut call, key, entries);
-            }
-            self.invoke_write(call).await?;
-        }
-        let (mut written, mut call, mut bytes) = (Written::default(), WRITE.prepare_invoke(), 0);
-        for (number, document) in documents.iter().enumerate() {
-            let key = &document.key;
-            bytes += self.pass_row(&mut call, document);
-            if self.definition.ttl.is_some() {
-                // The write extends the life of the row, and so must that of all its entries.
-                let all = Vec::from_iter(Contribution::all(key, &document.origin));
-                self.pass_entries(&mut call, key, &all);
-            } else {
-                self.pass_entries(&mut call, key, of_row(added, key));
-            }
-            if bytes >= BYTES_MAX || number + 1 == documents.len() {
-                written.has_conflicts |= self.invoke_write(call).await?;
-                (call, bytes) = (WRITE.prepare_invoke(), 0);
-            }
-        }
-        Ok(written)
-    }
-
     /// Adds a row to the arguments of `write.lua`, and returns the size of its values.
     fn pass_row(&self, call: &mut ScriptInvocation<'_>, document: &Document) -> usize {
         call.key(self.document(&document.key)).key(self.origin(&document.key));
@@ -329,7 +294,7 @@ impl Sink for RedisSink {
     }
 
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError> {
-        self.write_rows(documents, &[]).await
+        self.write_indexed(documents, &[]).await
     }
 
     fn source_index(&self) -> Option<&dyn SourceIndex> {

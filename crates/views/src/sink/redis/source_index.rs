@@ -1,7 +1,8 @@
 //! The [source index](crate::sink::source_index) in Redis: a sorted set of keys for each entity.
 
-use super::{KEYS_MAX, READ_MAX, RedisSink};
+use super::{BYTES_MAX, KEYS_MAX, READ_MAX, RedisSink, WRITE};
 use crate::rows::merge::Document;
+use crate::sink::source_index::{of_other_rows, of_row};
 use crate::sink::{Contribution, Offset, Scanned, SinkError, SourceIndex, Written};
 use async_trait::async_trait;
 use quokka_core::Partition;
@@ -23,12 +24,38 @@ impl RedisSink {
 
 #[async_trait]
 impl SourceIndex for RedisSink {
+    /// Each script is atomic.
     async fn write_indexed(
         &self,
         documents: &[Document],
         added: &[Contribution],
     ) -> Result<Written, SinkError> {
-        self.write_rows(documents, added).await
+        for rows in of_other_rows(added, documents).chunks(READ_MAX) {
+            let mut call = WRITE.prepare_invoke();
+            for entries in rows {
+                let key = &entries[0].key;
+                call.key(self.document(key)).key(self.origin(key)).arg(0).arg("").arg(0);
+                self.pass_entries(&mut call, key, entries);
+            }
+            self.invoke_write(call).await?;
+        }
+        let (mut written, mut call, mut bytes) = (Written::default(), WRITE.prepare_invoke(), 0);
+        for (number, document) in documents.iter().enumerate() {
+            let key = &document.key;
+            bytes += self.pass_row(&mut call, document);
+            if self.definition.ttl.is_some() {
+                // The write extends the life of the row, and so must that of all its entries.
+                let all = Vec::from_iter(Contribution::all(key, &document.origin));
+                self.pass_entries(&mut call, key, &all);
+            } else {
+                self.pass_entries(&mut call, key, of_row(added, key));
+            }
+            if bytes >= BYTES_MAX || number + 1 == documents.len() {
+                written.has_conflicts |= self.invoke_write(call).await?;
+                (call, bytes) = (WRITE.prepare_invoke(), 0);
+            }
+        }
+        Ok(written)
     }
 
     async fn entries(&self, sources: &[String]) -> Result<Vec<Contribution>, SinkError> {
