@@ -8,10 +8,8 @@ use super::server::{Body, parse, unreadable};
 use crate::definition::value::{Kind, Value};
 use crate::sink::query::{Aggregate, Field, Group, GroupOrdering, GroupQuery};
 use crate::sink::{Groups, SinkError};
-use quokka_core::CollectTree;
 use reqwest::Method;
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
 
 /// Below this, every integer is exact as a float.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
@@ -67,30 +65,19 @@ impl SearchSink {
     }
 
     fn request_body(&self, query: &GroupQuery) -> Json {
-        let aggregates: BTreeMap<String, Json> = query
-            .figures
-            .iter()
-            .enumerate()
-            .map(|(number, (aggregate, column))| {
-                (format!("f{number}"), self.aggregate(*aggregate, *column))
-            })
-            .collect_tree();
+        let aggregates = query.figures.iter().map(|(it, column)| self.aggregate(*it, *column));
+        let aggregates = numbered("f", aggregates);
         let by: Vec<String> =
             query.by.iter().map(|column| self.field(Field::Column(*column))).collect();
         let mut body = json!({ "size": 0, "track_total_hits": true, "query": { "bool": { "filter": self.filter(&query.filter) } } });
         if by.is_empty() {
-            body["aggs"] = json!(aggregates);
+            body["aggs"] = aggregates;
         } else {
             let sources: Vec<Json> =
                 by.iter().enumerate().map(|(number, field)| json!({ format!("b{number}"): { "terms": { "field": field, "missing_bucket": true } } })).collect();
             let mut composite = json!({ "size": query.limit + 1, "sources": sources });
             if let Some(position) = &query.after {
-                composite["after"] = position
-                    .iter()
-                    .enumerate()
-                    .map(|(number, value)| (format!("b{number}"), compared(value)))
-                    .collect::<serde_json::Map<_, _>>()
-                    .into();
+                composite["after"] = numbered("b", position.iter().map(compared));
             }
             body["aggs"] = json!({ "groups": { "composite": composite, "aggs": aggregates } });
         }
@@ -167,6 +154,11 @@ impl SearchSink {
             }
         }
     }
+}
+
+/// An object whose keys are a prefix and the position of their value.
+fn numbered(prefix: &str, values: impl Iterator<Item = Json>) -> Json {
+    values.enumerate().map(|(number, value)| (format!("{prefix}{number}"), value)).collect()
 }
 
 /// Reads a sum of integers that all have the same sign.
