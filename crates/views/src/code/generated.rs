@@ -272,7 +272,8 @@ struct Extractor {
 impl Extractor {
     fn change(&self, stored: &StoredEvent) -> Change {
         let set = stored.event.state.as_ref().map(|state| {
-            let (values, unfit) = self.columns.row(stored, state.as_str());
+            let metadata = (stored.event.version, stored.event.shape, stored.committed_at);
+            let (values, unfit) = self.columns.row(state.as_str(), metadata);
             (0..unfit.count_ones()).for_each(|_| count_unfit_values(&self.view));
             values.into_iter().enumerate().collect()
         });

@@ -6,7 +6,6 @@ use crate::definition::sums::SUMMED_MAX;
 use crate::definition::value::{Kind, Value};
 use crate::definition::{ColumnSet, Definition};
 use crate::rows::change::{INDEXED_MAX, check_limits};
-use quokka_core::StoredEvent;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -54,13 +53,9 @@ impl Columns {
         Columns { definition, paths }
     }
 
-    /// The row of an event with this state, and the columns whose values do not fit.
-    pub(crate) fn row(&self, stored: &StoredEvent, state: &str) -> (Vec<Value>, ColumnSet) {
-        self.row_of(state, (stored.event.version, stored.event.shape, stored.committed_at))
-    }
-
-    /// Like [`Columns::row`], given the version, the schema version and the commit time.
-    pub(crate) fn row_of(
+    /// The row of a document, given its state, version, schema version and commit time, and the
+    /// columns whose values do not fit.
+    pub(crate) fn row(
         &self,
         state: &str,
         (version, shape, committed_at): (u64, u32, i64),

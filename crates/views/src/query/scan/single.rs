@@ -54,7 +54,7 @@ impl Filter {
 impl JobFilter for Filter {
     fn matches(&self, document: Subject<'_>) -> Option<bool> {
         let metadata = (document.version, self.shape, document.committed_at);
-        let (values, unfit) = self.columns.row_of(document.state.as_str(), metadata);
+        let (values, unfit) = self.columns.row(document.state.as_str(), metadata);
         let row = Document { key: document.id.to_string(), values, ..Document::default() };
         let columns = VirtualColumns::new(&self.fields, &[], &[]);
         let (computed, mut observed) =
