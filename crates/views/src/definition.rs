@@ -307,19 +307,16 @@ impl Definition {
                 faults.push((vec!["indexes"], message));
             }
             for name in columns {
-                match self.elements.get(name).or(self.columns.get(name)) {
-                    None => faults.push((
-                        vec!["indexes", name],
-                        format!(
-                            "the index {index:?} names the column {name:?}, which does not exist"
-                        ),
-                    )),
-                    Some(Kind::Json) => faults.push((
-                        vec!["indexes", name],
-                        format!("the column {name:?} is json, which cannot be indexed"),
-                    )),
-                    Some(_) => {}
-                }
+                let message = match self.elements.get(name).or(self.columns.get(name)) {
+                    None => format!(
+                        "the index {index:?} names the column {name:?}, which does not exist"
+                    ),
+                    Some(Kind::Json) => {
+                        format!("the column {name:?} is json, which cannot be indexed")
+                    }
+                    Some(_) => continue,
+                };
+                faults.push((vec!["indexes", name], message));
             }
         }
         faults
