@@ -239,19 +239,21 @@ impl RedisSink {
         mut fields: HashMap<String, String>,
         origin: &HashMap<String, String>,
     ) -> Option<Document> {
-        let (revision, origin) = (
-            origin.get("revision")?.parse().ok()?,
-            serde_json::from_str(origin.get("origin")?).ok()?,
-        );
+        let revision = origin.get("revision")?.parse().ok()?;
+        let origin = serde_json::from_str(origin.get("origin")?).ok()?;
+        let is_gone = fields.is_empty();
         let value = |(name, kind): (&String, &Kind)| {
             fields.remove(name).map_or(Some(Value::Null), |text| kind.from_text(&text))
         };
-        Some(Document {
-            key: key.to_owned(),
-            values: self.definition.columns.iter().map(value).collect::<Option<_>>()?,
-            origin,
-            revision,
-        })
+        let values: Vec<Value> =
+            self.definition.columns.iter().map(value).collect::<Option<_>>()?;
+        let row = Document { key: key.to_owned(), values, origin, revision };
+        if is_gone && row.exists() {
+            // An expired or evicted row may leave its origin behind. It then starts empty, at the
+            // stored revision.
+            return Some(Document { revision, ..Document::new(key, row.values.len()) });
+        }
+        Some(row)
     }
 }
 
@@ -276,18 +278,9 @@ impl Sink for RedisSink {
         for key in keys {
             let (Some(fields), Some(origin)) = (hashes.next(), hashes.next()) else { break };
             if !origin.is_empty() {
-                let is_there = !fields.is_empty();
-                let document = self.read_hashes(key, fields, &origin).ok_or_else(|| {
-                    SinkError::new(format!("{} cannot be read", self.document(key)))
-                })?;
-                // An expired or evicted row may leave its origin behind. It then starts empty, at
-                // the stored revision.
-                let is_complete = is_there || !document.exists();
-                let empty_row = || Document {
-                    revision: document.revision,
-                    ..Document::new(key, self.definition.columns.len())
-                };
-                documents.push(if is_complete { document } else { empty_row() });
+                let unreadable =
+                    || SinkError::new(format!("{} cannot be read", self.document(key)));
+                documents.push(self.read_hashes(key, fields, &origin).ok_or_else(unreadable)?);
             }
         }
         Ok(Read { documents, asked: keys.len() })
