@@ -230,7 +230,7 @@ impl Definition {
         faults
     }
 
-    /// Validates the number of columns, the indexes and the search.
+    /// Validates the number of columns, the indexes, the search and the totals.
     pub(crate) fn layout_faults(&self) -> Vec<Fault<'_>> {
         let mut faults = Vec::new();
         if self.columns.len() > COLUMNS_MAX || self.indexes.len() > INDEXES_MAX {
@@ -250,6 +250,7 @@ impl Definition {
         if self.loose && self.search.is_empty() {
             faults.push((vec!["loose"], "loose requires at least one column in search".into()));
         }
+        faults.extend(self.total_faults());
         faults
     }
 
@@ -306,19 +307,16 @@ impl Definition {
                 faults.push((vec!["indexes"], message));
             }
             for name in columns {
-                match self.elements.get(name).or(self.columns.get(name)) {
-                    None => faults.push((
-                        vec!["indexes", name],
-                        format!(
-                            "the index {index:?} names the column {name:?}, which does not exist"
-                        ),
-                    )),
-                    Some(Kind::Json) => faults.push((
-                        vec!["indexes", name],
-                        format!("the column {name:?} is json, which cannot be indexed"),
-                    )),
-                    Some(_) => {}
-                }
+                let message = match self.elements.get(name).or(self.columns.get(name)) {
+                    None => format!(
+                        "the index {index:?} names the column {name:?}, which does not exist"
+                    ),
+                    Some(Kind::Json) => {
+                        format!("the column {name:?} is json, which cannot be indexed")
+                    }
+                    Some(_) => continue,
+                };
+                faults.push((vec!["indexes", name], message));
             }
         }
         faults
@@ -364,6 +362,11 @@ impl Definition {
     /// The position of the array column of an index, if it has one.
     pub(crate) fn array_of(&self, index: &[String]) -> Option<usize> {
         Some(self.column(index.iter().find(|name| self.elements.contains_key(*name))?)?.0)
+    }
+
+    /// Whether a column holds strings of any length. Only an index limits them.
+    pub(crate) fn may_be_long(&self, column: &str) -> bool {
+        self.columns.get(column) == Some(&Kind::String) && !self.is_indexed(column)
     }
 
     /// Whether a column is part of an index.

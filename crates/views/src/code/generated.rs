@@ -185,8 +185,7 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
     }
     if errors.is_empty() {
         definition.index_totals();
-        let faults = [definition.layout_faults(), definition.total_faults()].concat();
-        errors.extend(faults.into_iter().map(|(_, message)| message));
+        errors.extend(definition.layout_faults().into_iter().map(|(_, message)| message));
         if definition.columns.len() > METADATA.len() {
             definition.columns.insert(UNFIT.into(), Kind::String);
             definition.indexes.push(vec![UNFIT.into()]);
@@ -273,7 +272,8 @@ struct Extractor {
 impl Extractor {
     fn change(&self, stored: &StoredEvent) -> Change {
         let set = stored.event.state.as_ref().map(|state| {
-            let (values, unfit) = self.columns.row(stored, state.as_str());
+            let metadata = (stored.event.version, stored.event.shape, stored.committed_at);
+            let (values, unfit) = self.columns.row(state.as_str(), metadata);
             (0..unfit.count_ones()).for_each(|_| count_unfit_values(&self.view));
             values.into_iter().enumerate().collect()
         });

@@ -12,7 +12,7 @@ impl Definition {
     /// Indexes the strings that totals group by, because only indexed strings have a length limit.
     pub(crate) fn index_totals(&mut self) {
         for name in self.totals.iter().flat_map(|total| &total.by) {
-            if self.columns.get(name) == Some(&Kind::String) && !self.is_indexed(name) {
+            if self.may_be_long(name) {
                 self.indexes.push(vec![name.clone()]);
             }
         }
@@ -24,7 +24,7 @@ impl Definition {
     }
 
     /// Validates the totals, and returns all errors.
-    pub(crate) fn total_faults(&self) -> Vec<Fault<'_>> {
+    pub(super) fn total_faults(&self) -> Vec<Fault<'_>> {
         let mut faults = Vec::new();
         let mut fail =
             |message: String| faults.push((vec!["totals"], format!("totals: {message}")));

@@ -213,10 +213,8 @@ impl Field {
 pub fn after_prefix(prefix: &str) -> Option<String> {
     let mut characters: Vec<char> = prefix.chars().collect();
     while let Some(last) = characters.pop() {
-        // Skip the surrogate code points.
-        let next =
-            if last == '\u{d7ff}' { Some('\u{e000}') } else { char::from_u32(last as u32 + 1) };
-        if let Some(next) = next {
+        // A range of characters skips the surrogate code points.
+        if let Some(next) = (last..=char::MAX).nth(1) {
             characters.push(next);
             return Some(characters.into_iter().collect());
         }
@@ -297,7 +295,7 @@ impl ComparedFields {
 pub(crate) fn check_order(definition: &Definition, wanted: &[Ordering]) -> Result<(), String> {
     for ordering in wanted {
         let name = ordering.field.name(&definition.columns);
-        if definition.columns.get(name) == Some(&Kind::String) && !definition.is_indexed(name) {
+        if definition.may_be_long(name) {
             return Err(format!(
                 "rows cannot be ordered or grouped by {name}: it is not indexed, so it may \
                  contain long strings. Index it, or allow scans (scans: true)"

@@ -16,7 +16,6 @@
 mod source_index;
 
 use super::contract::{Contribution, SourceIndex, encode_origin, parse_partition};
-use super::source_index::{of_other_rows, of_row};
 use super::{Documents, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written};
 use crate::definition::value::{Kind, Value};
 use crate::definition::{Definition, KEY};
@@ -173,48 +172,10 @@ impl RedisSink {
         format!("{}:origin:{key}", self.prefix)
     }
 
-    /// See [`SourceIndex::write_indexed`]. Each script is atomic.
-    async fn write_rows(
-        &self,
-        documents: &[Document],
-        added: &[Contribution],
-    ) -> Result<Written, SinkError> {
-        for rows in of_other_rows(added, documents).chunks(READ_MAX) {
-            let mut call = WRITE.prepare_invoke();
-            for entries in rows {
-                let key = &entries[0].key;
-                call.key(self.document(key)).key(self.origin(key)).arg(0).arg("").arg(0);
-                self.pass_entries(&mut call, key, entries);
-            }
-            self.invoke_write(call).await?;
-        }
-        let (mut written, mut call, mut bytes) = (Written::default(), WRITE.prepare_invoke(), 0);
-        for (number, document) in documents.iter().enumerate() {
-            let key = &document.key;
-            bytes += self.pass_row(&mut call, document)?;
-            if self.definition.ttl.is_some() {
-                // The write extends the life of the row, and so must that of all its entries.
-                let all = Vec::from_iter(Contribution::all(key, &document.origin));
-                self.pass_entries(&mut call, key, &all);
-            } else {
-                self.pass_entries(&mut call, key, of_row(added, key));
-            }
-            if bytes >= BYTES_MAX || number + 1 == documents.len() {
-                written.has_conflicts |= self.invoke_write(call).await?;
-                (call, bytes) = (WRITE.prepare_invoke(), 0);
-            }
-        }
-        Ok(written)
-    }
-
     /// Adds a row to the arguments of `write.lua`, and returns the size of its values.
-    fn pass_row(
-        &self,
-        call: &mut ScriptInvocation<'_>,
-        document: &Document,
-    ) -> Result<usize, SinkError> {
+    fn pass_row(&self, call: &mut ScriptInvocation<'_>, document: &Document) -> usize {
         call.key(self.document(&document.key)).key(self.origin(&document.key));
-        call.arg(document.revision).arg(encode_origin(document)?);
+        call.arg(document.revision).arg(encode_origin(document));
         let mut fields = Vec::new();
         if document.exists() {
             let columns = self.definition.columns.keys().zip(&document.values);
@@ -225,7 +186,7 @@ impl RedisSink {
         for (name, value) in &fields {
             call.arg(name).arg(value);
         }
-        Ok(fields.iter().map(|(_, value)| value.len()).sum())
+        fields.iter().map(|(_, value)| value.len()).sum()
     }
 
     /// Adds the entries of that row.
@@ -278,19 +239,21 @@ impl RedisSink {
         mut fields: HashMap<String, String>,
         origin: &HashMap<String, String>,
     ) -> Option<Document> {
-        let (revision, origin) = (
-            origin.get("revision")?.parse().ok()?,
-            serde_json::from_str(origin.get("origin")?).ok()?,
-        );
+        let revision = origin.get("revision")?.parse().ok()?;
+        let origin = serde_json::from_str(origin.get("origin")?).ok()?;
+        let is_gone = fields.is_empty();
         let value = |(name, kind): (&String, &Kind)| {
             fields.remove(name).map_or(Some(Value::Null), |text| kind.from_text(&text))
         };
-        Some(Document {
-            key: key.to_owned(),
-            values: self.definition.columns.iter().map(value).collect::<Option<_>>()?,
-            origin,
-            revision,
-        })
+        let values: Vec<Value> =
+            self.definition.columns.iter().map(value).collect::<Option<_>>()?;
+        let row = Document { key: key.to_owned(), values, origin, revision };
+        if is_gone && row.exists() {
+            // An expired or evicted row may leave its origin behind. It then starts empty, at the
+            // stored revision.
+            return Some(Document { revision, ..Document::new(key, row.values.len()) });
+        }
+        Some(row)
     }
 }
 
@@ -315,25 +278,16 @@ impl Sink for RedisSink {
         for key in keys {
             let (Some(fields), Some(origin)) = (hashes.next(), hashes.next()) else { break };
             if !origin.is_empty() {
-                let is_there = !fields.is_empty();
-                let document = self.read_hashes(key, fields, &origin).ok_or_else(|| {
-                    SinkError::new(format!("{} cannot be read", self.document(key)))
-                })?;
-                // An expired or evicted row may leave its origin behind. It then starts empty, at
-                // the stored revision.
-                let is_complete = is_there || !document.exists();
-                let empty_row = || Document {
-                    revision: document.revision,
-                    ..Document::new(key, self.definition.columns.len())
-                };
-                documents.push(if is_complete { document } else { empty_row() });
+                let unreadable =
+                    || SinkError::new(format!("{} cannot be read", self.document(key)));
+                documents.push(self.read_hashes(key, fields, &origin).ok_or_else(unreadable)?);
             }
         }
         Ok(Read { documents, asked: keys.len() })
     }
 
     async fn write(&self, documents: &[Document]) -> Result<Written, SinkError> {
-        self.write_rows(documents, &[]).await
+        self.write_indexed(documents, &[]).await
     }
 
     fn source_index(&self) -> Option<&dyn SourceIndex> {
