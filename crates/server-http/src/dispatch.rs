@@ -4,6 +4,7 @@
 #[cfg(test)]
 mod access_tests;
 
+use super::context::Context;
 use super::request_span::RequestSpan;
 use super::routes::{self, Endpoint, Flag, Match};
 use crate::admin::{
@@ -140,10 +141,11 @@ async fn dispatch(
     if found.endpoint != Endpoint::MethodNotAllowed && found.route.has(Flag::Json) {
         request::check_accept(&parts.headers, Media::Json)?;
     }
+    let context = Context { app: &shared.app, shared, access: &access, parts, request_id };
     let (mut body, mut is_confirmed) = (Some(body), false);
     let since = tokio::time::Instant::now();
     loop {
-        match call(shared, address, &access, &found, parts, (&mut body, since), request_id).await {
+        match call(context, address, &found, &mut body, since).await {
             // An endpoint that has taken the body must confirm such a problem itself.
             Err(problem)
                 if Shared::depends_on_code(&problem) && body.is_some() && !is_confirmed => {}
@@ -159,17 +161,15 @@ async fn dispatch(
 /// Only commands are awaited in place. The other futures are boxed, because every command would
 /// otherwise pay for the size of the largest.
 async fn call(
-    shared: &Arc<Shared>,
+    context: Context<'_>,
     address: &ListenAddress,
-    access: &Access,
     found: &Match<'_>,
-    parts: &Parts,
-    (body, since): (&mut Option<impl RequestBody>, tokio::time::Instant),
-    request_id: &RequestId,
+    body: &mut Option<impl RequestBody>,
+    since: tokio::time::Instant,
 ) -> HttpResult {
     use Endpoint::*;
     let mut body = || body.take().ok_or_else(|| Problem::internal("the body was read twice"));
-    let (app, query) = (&shared.app, parts.uri.query());
+    let Context { app, shared, access, parts, .. } = context;
     let parameters @ [entity_type, id, _] = found.parameters();
     let entity = |right: fn(_) -> _| {
         let right: Right<'_> = right(entity_type);
@@ -179,23 +179,22 @@ async fn call(
         (Command | InternalCommand, [.., command]) => {
             let is_operator = found.endpoint == InternalCommand;
             let target = Target { entity_type, entity_id: Some(id), command };
-            return commands::run(shared, access, target, is_operator, parts, body()?, request_id)
-                .await;
+            return commands::run(context, target, is_operator, body()?).await;
         }
         (CreateEntity, [_, command, _]) => {
             let target = Target { entity_type, entity_id: None, command };
-            return commands::run(shared, access, target, false, parts, body()?, request_id).await;
+            return commands::run(context, target, false, body()?).await;
         }
         (CommandResult, [.., command_id]) => {
             let entity = entity(Right::SomeCommand).await?;
-            commands::look_up(app, access, entity, command_id, parts, request_id).boxed()
+            commands::look_up(context, entity, command_id).boxed()
         }
-        (ListEntities, _) => read_type(shared, access, entity_type, parts).boxed(),
-        (ReadEntity, _) => documents::one(app, entity(Right::Read).await?, parts).boxed(),
+        (ListEntities, _) => read_type(context, entity_type).boxed(),
+        (ReadEntity, _) => documents::one(context, entity(Right::Read).await?).boxed(),
         (EraseEntity, _) => {
             let entity = entity(Right::Erase).await?;
             let erase = async move {
-                let erased = erase::run(shared, access, entity.clone(), query, request_id).await;
+                let erased = erase::run(context, entity.clone()).await;
                 if erased.as_ref().is_err_and(|it| it.code() == Code::EntityNotFound) {
                     failures::forget(app, entity).await;
                 }
@@ -203,80 +202,71 @@ async fn call(
             };
             erase.boxed()
         }
-        (EraseCaller, [name, ..]) => erase::caller(shared, access, name, query, request_id).boxed(),
-        (EntityEvents, _) => reads::events(shared, entity(Right::History).await?, parts).boxed(),
+        (EraseCaller, [name, ..]) => erase::caller(context, name).boxed(),
+        (EntityEvents, _) => reads::events(context, entity(Right::History).await?).boxed(),
         (BundleEvents, [.., version]) => {
-            bundle_events::list(shared, access, entity(Right::History).await?, version, query)
-                .boxed()
+            bundle_events::list(context, entity(Right::History).await?, version).boxed()
         }
-        (EntityTasks, _) => {
-            tasks::of_entity(shared, access, entity(Right::History).await?, parts).boxed()
-        }
-        (BulkCommands, _) => {
-            bulk::run(shared.clone(), access.clone(), body()?, request_id.clone(), parts).boxed()
-        }
-        (Bundle, _) => bundles::run(shared, access, parts, body()?, request_id).boxed(),
-        (Hook, [name, ..]) => hooks::receive(shared, name, parts, body()?, request_id).boxed(),
-        (ReadEntities, _) => documents::many(shared, access, parts, body()?).boxed(),
-        (Feed, _) => feed::run(shared, access, parts, body()?, request_id).boxed(),
-        (Find, _) => find(shared, access, parts, body()?).boxed(),
-        (Watch, _) => watch(shared, access, parts, body()?, request_id).boxed(),
-        (QueryView, [view, ..]) => read_view(shared, access, view, None, parts).boxed(),
-        (ViewRow, [view, key, _]) => read_view(shared, access, view, Some(key), parts).boxed(),
-        (ListViews, _) => views::list(app, query).boxed(),
-        (DeadLetters, [view, ..]) => views::dead_letters(app, access, view, query).boxed(),
-        (RetryDeadLetters, [view, ..]) => {
-            views::settle(app, access, view, Settle::Retry, query).boxed()
-        }
-        (SkipDeadLetters, [view, ..]) => {
-            views::settle(app, access, view, Settle::Skip, query).boxed()
-        }
-        (RebuildView, [view, ..]) => views::rebuild(app, access, view, query).boxed(),
-        (DropView, [view, ..]) => views::drop(app, view, query).boxed(),
-        (ListTasks, _) => tasks::list(app, access, query).boxed(),
-        (CancelTask, task) => tasks::cancel(app, access, task, query, request_id).boxed(),
-        (RunTask, task) => tasks::run(app, access, task, query).boxed(),
-        (ReleaseCalls, _) => tasks::release(app, query).boxed(),
-        (ListJobs, _) => jobs::list(app, access, query).boxed(),
-        (ReadJob | CancelJob, [name, ..]) => jobs::one(app, access, name, parts).boxed(),
-        (StartJob, [name, ..]) => jobs::start(shared, access, name, parts, body()?).boxed(),
-        (ListFailures, _) => failures::list(app, access, query).boxed(),
-        (Statistics, _) => statistics::show(shared, query).boxed(),
-        (ListDeliveries, _) => deliveries::list(shared, query).boxed(),
-        (ResetDelivery, [name, ..]) => deliveries::reset(shared, name, query).boxed(),
-        (DropDelivery, [name, ..]) => deliveries::drop(shared, name, query).boxed(),
-        (ClusterStatus, _) => cluster::status(shared, query).boxed(),
-        (ArchiveStatus, _) => archive::status(app, query).boxed(),
-        (ArchiveFiles, _) => archive::files(app, query).boxed(),
-        (RunArchive, _) => archive::act(shared, Task::Run, query).boxed(),
-        (VerifyArchive, _) => archive::act(shared, Task::Verify, query).boxed(),
-        (RestoreArchive, _) => archive::act(shared, Task::Restore, query).boxed(),
-        (Reload, _) => handlers::reload(shared, query).boxed(),
-        (ListReleases, _) => releases::list(shared, query).boxed(),
-        (Deploy, _) => releases::deploy(shared, address, access, parts, body()?).boxed(),
-        (EndReleases, _) => releases::turn_off(shared, address, access, parts).boxed(),
-        (MigrationStatus | RetryMigration, _) => handlers::migrate(app, parts).boxed(),
-        (ReadClock, _) => return clock::show(query),
-        (MoveClock, _) => clock::change(shared, parts, body()?).boxed(),
+        (EntityTasks, _) => tasks::of_entity(context, entity(Right::History).await?).boxed(),
+        (BulkCommands, _) => bulk::run(context, body()?).boxed(),
+        (Bundle, _) => bundles::run(context, body()?).boxed(),
+        (Hook, [name, ..]) => hooks::receive(context, name, body()?).boxed(),
+        (ReadEntities, _) => documents::many(context, body()?).boxed(),
+        (Feed, _) => feed::run(context, body()?).boxed(),
+        (Find, _) => find(context, body()?).boxed(),
+        (Watch, _) => watch(context, body()?).boxed(),
+        (QueryView, [view, ..]) => read_view(context, view, None).boxed(),
+        (ViewRow, [view, key, _]) => read_view(context, view, Some(key)).boxed(),
+        (ListViews, _) => views::list(context).boxed(),
+        (DeadLetters, [view, ..]) => views::dead_letters(context, view).boxed(),
+        (RetryDeadLetters, [view, ..]) => views::settle(context, view, Settle::Retry).boxed(),
+        (SkipDeadLetters, [view, ..]) => views::settle(context, view, Settle::Skip).boxed(),
+        (RebuildView, [view, ..]) => views::rebuild(context, view).boxed(),
+        (DropView, [view, ..]) => views::drop(context, view).boxed(),
+        (ListTasks, _) => tasks::list(context).boxed(),
+        (CancelTask, task) => tasks::cancel(context, task).boxed(),
+        (RunTask, task) => tasks::run(context, task).boxed(),
+        (ReleaseCalls, _) => tasks::release(context).boxed(),
+        (ListJobs, _) => jobs::list(context).boxed(),
+        (ReadJob | CancelJob, [name, ..]) => jobs::one(context, name).boxed(),
+        (StartJob, [name, ..]) => jobs::start(context, name, body()?).boxed(),
+        (ListFailures, _) => failures::list(context).boxed(),
+        (Statistics, _) => statistics::show(context).boxed(),
+        (ListDeliveries, _) => deliveries::list(context).boxed(),
+        (ResetDelivery, [name, ..]) => deliveries::reset(context, name).boxed(),
+        (DropDelivery, [name, ..]) => deliveries::drop(context, name).boxed(),
+        (ClusterStatus, _) => cluster::status(context).boxed(),
+        (ArchiveStatus, _) => archive::status(context).boxed(),
+        (ArchiveFiles, _) => archive::files(context).boxed(),
+        (RunArchive, _) => archive::act(context, Task::Run).boxed(),
+        (VerifyArchive, _) => archive::act(context, Task::Verify).boxed(),
+        (RestoreArchive, _) => archive::act(context, Task::Restore).boxed(),
+        (Reload, _) => handlers::reload(context).boxed(),
+        (ListReleases, _) => releases::list(context).boxed(),
+        (Deploy, _) => releases::deploy(context, address, body()?).boxed(),
+        (EndReleases, _) => releases::turn_off(context, address).boxed(),
+        (MigrationStatus | RetryMigration, _) => handlers::migrate(context).boxed(),
+        (ReadClock, _) => return clock::show(context),
+        (MoveClock, _) => clock::change(context, body()?).boxed(),
         (Index, _) => return Ok(monitoring::index(access)),
-        (OpenApi, _) => openapi::openapi(app, address.audience, access, parts).boxed(),
-        (Schemas, _) => return openapi::schemas(app, access, parts),
+        (OpenApi, _) => openapi::openapi(context, address.audience).boxed(),
+        (Schemas, _) => return openapi::schemas(context),
         (ProblemPage, [code, ..]) => return problem_pages::page(app, access, code, &parts.headers),
         (Console, _) => return console::file(app, None, parts),
         (ConsoleFile, [name, ..]) => return console::file(app, Some(name), parts),
         (Live, _) => return Ok(monitoring::live()),
         (Ready, _) => monitoring::ready(shared, access).boxed(),
         (Metrics, _) => monitoring::metrics(shared).map(Ok).boxed(),
-        (Heartbeat, _) => cluster::heartbeat(shared, parts, body()?).boxed(),
-        (NodeView, _) => cluster::confirm_view(shared, parts, body()?).boxed(),
-        (NodeChanges, _) => cluster::report_changes(shared, parts, body()?).boxed(),
-        (NodeFailures, _) => failures::report(shared, parts, body()?).boxed(),
-        (NodeStatistics, _) => statistics::report(shared, parts, body()?).boxed(),
-        (NodeClients, _) => cluster::report_clients(shared, parts, body()?).boxed(),
-        (NodeGather, _) => cluster::gather(shared, parts, body()?).boxed(),
-        (NodeArchive, _) => cluster::confirm_archive(shared, parts, body()?).boxed(),
-        (NodeCode, _) => cluster::report_code(shared, parts, body()?).boxed(),
-        (Link, _) => cluster::link(app, parts, body()?).boxed(),
+        (Heartbeat, _) => cluster::heartbeat(context, body()?).boxed(),
+        (NodeView, _) => cluster::confirm_view(context, body()?).boxed(),
+        (NodeChanges, _) => cluster::report_changes(context, body()?).boxed(),
+        (NodeFailures, _) => failures::report(context, body()?).boxed(),
+        (NodeStatistics, _) => statistics::report(context, body()?).boxed(),
+        (NodeClients, _) => cluster::report_clients(context, body()?).boxed(),
+        (NodeGather, _) => cluster::gather(context, body()?).boxed(),
+        (NodeArchive, _) => cluster::confirm_archive(context, body()?).boxed(),
+        (NodeCode, _) => cluster::report_code(context, body()?).boxed(),
+        (Link, _) => cluster::link(context, body()?).boxed(),
         (MethodNotAllowed, _) => {
             return Err(Problem::method_not_allowed(&routes::allow(parts.uri.path())));
         }

@@ -5,13 +5,15 @@
 //! 1. `transport` accepts the connection and enforces its timeouts.
 //! 2. `routes` finds the request's row in the route table.
 //! 3. `dispatch` applies `policy` (authorization, rate limits) and calls the endpoint.
-//! 4. `endpoints` or `admin` handles it, using `state` and the parsers and builders of `protocol`.
+//! 4. `endpoints` or `admin` handles it, using its `context`, `state`, and the parsers and builders
+//!    of `protocol`.
 //!
 //! Every request that was read completely gets a response, even during shutdown. Memory per client
 //! is bounded by [`Options`]. Internals such as SQL, file paths and exception messages go to the
 //! log and to the list of failures, never into the response to a client.
 
 mod admin;
+mod context;
 mod dispatch;
 mod endpoints;
 mod options;

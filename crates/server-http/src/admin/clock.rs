@@ -1,10 +1,10 @@
 //! `/v1/admin/clock`: reads and moves the clock of a test server.
 
+use crate::context::Context;
 use crate::endpoints::reads;
-use crate::protocol::{HttpResult, Media, Problem, RequestBody, body, request, uncached};
-use crate::state::{App, Shared};
+use crate::protocol::{HttpResult, Media, Problem, RequestBody, body, uncached};
+use crate::state::App;
 use humantime_serde::re::humantime::parse_duration;
-use hyper::http::request::Parts;
 use quokka_core::Json;
 use quokka_core::event_json::time_text;
 use quokka_engine::feed::{Rejected, Scope, Selection, Since};
@@ -25,16 +25,16 @@ enum Move {
 }
 
 /// `GET /v1/admin/clock`.
-pub(crate) fn show(query: Option<&str>) -> HttpResult {
-    request::parameters(query, [])?;
+pub(crate) fn show(context: Context<'_>) -> HttpResult {
+    context.parameters([])?;
     Ok(uncached(body::response(format!(r#"{{"now":"{}"}}"#, time_text(clock::now_micros())))))
 }
 
 /// `POST /v1/admin/clock`.
-pub(crate) async fn change(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
-    request::parameters(parts.uri.query(), [])?;
-    request::check_content(&parts.headers, Media::Json)?;
-    let text = shared.read_body(body, shared.app.options.body_max).await?;
+pub(crate) async fn change(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let app = context.app;
+    context.parameters([])?;
+    let text = context.read_body(body, Media::Json).await?;
     let text = Json::canonical(&text).map_err(|error| Problem::malformed_json(&error))?;
     let form = r#"the body must be {"now":"2027-01-01T00:00:00Z"} or {"advance":"10m"}"#;
     match text.parse().map_err(|_| Problem::invalid_request(form))? {
@@ -43,8 +43,7 @@ pub(crate) async fn change(shared: &Shared, parts: &Parts, body: impl RequestBod
                 "now must be an RFC 3339 timestamp with an offset, such as 2027-01-01T00:00:00Z";
             let time = reads::microseconds(&time).ok_or_else(|| Problem::invalid_request(form))?;
             check_range(time)?;
-            if let Some(newest) = newest_event(&shared.app).await?.filter(|newest| time <= *newest)
-            {
+            if let Some(newest) = newest_event(app).await?.filter(|newest| time <= *newest) {
                 return Err(Problem::invalid_request(format!(
                     "the clock must be later than the newest event ({}), because ?at= and views \
                      rely on increasing event times; use a later time, or advance the clock",
@@ -52,17 +51,17 @@ pub(crate) async fn change(shared: &Shared, parts: &Parts, body: impl RequestBod
                 )));
             }
             clock::set(time);
-            shared.app.tasks.advance_clock(0).await.map_err(Problem::store)?;
+            app.tasks.advance_clock(0).await.map_err(Problem::store)?;
         }
         Move::Advance(by) => {
             let form = "advance must be a positive duration, such as 10m or 30days";
             let by = parse_duration(&by).map_err(|_| Problem::invalid_request(form))?;
             let by = i64::try_from(by.as_micros()).unwrap_or(i64::MAX);
             check_range(clock::now_micros().saturating_add(by))?;
-            shared.app.tasks.advance_clock(by).await.map_err(Problem::store)?;
+            app.tasks.advance_clock(by).await.map_err(Problem::store)?;
         }
     }
-    show(None)
+    show(context)
 }
 
 /// Moves a movable clock past the newest event, which an earlier run may have recorded in the

@@ -4,14 +4,14 @@
 //! secret or, if `cluster.ca` is set, presents a certificate signed by it.
 
 use super::releases::release_service;
-use crate::protocol::{Chunk, Code, HttpResult, Problem, RequestBody, json, request, streamed};
+use crate::context::Context;
+use crate::protocol::{Chunk, Code, HttpResult, Problem, RequestBody, json, streamed};
+use crate::state::App;
 use crate::state::releases::StatusWithCode;
-use crate::state::{App, Shared};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http_body_util::BodyExt;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::http::request::Parts;
 use quokka_core::Member;
 use quokka_engine::cluster;
 use quokka_engine::cluster::link::{MEDIA_TYPE, TAKES_BUNDLES, TAKES_CALLERS};
@@ -31,13 +31,13 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6);
 const CHUNKS: usize = 4;
 
 /// `GET /v1/cluster`.
-pub(crate) async fn status(shared: &Shared, query: Option<&str>) -> HttpResult {
-    request::parameters(query, [])?;
+pub(crate) async fn status(context: Context<'_>) -> HttpResult {
+    context.parameters([])?;
     let code = async {
-        let service = shared.app.releases.as_ref()?;
+        let service = context.app.releases.as_ref()?;
         Some((service.served().0, service.others().await))
     };
-    let (status, code) = tokio::join!(shared.app.cluster.status_with_programs(), code);
+    let (status, code) = tokio::join!(context.app.cluster.status_with_programs(), code);
     let code = code.map(|(own, mut all)| {
         all.insert(status.node.clone(), own);
         all
@@ -45,8 +45,8 @@ pub(crate) async fn status(shared: &Shared, query: Option<&str>) -> HttpResult {
     json::respond(&StatusWithCode { code: code.unwrap_or_default(), status })
 }
 
-fn check_peer(app: &App, parts: &Parts) -> Result<(), Problem> {
-    if app.cluster.is_of_this_cluster(parts) {
+fn check_peer(context: Context<'_>) -> Result<(), Problem> {
+    if context.app.cluster.is_of_this_cluster(context.parts) {
         return Ok(());
     }
     Err(Problem::new(
@@ -58,12 +58,11 @@ fn check_peer(app: &App, parts: &Parts) -> Result<(), Problem> {
 
 /// Authenticates another node and parses its request.
 pub(super) async fn read_node_request<T: DeserializeOwned>(
-    shared: &Shared,
-    parts: &Parts,
+    context: Context<'_>,
     body: impl RequestBody,
 ) -> Result<T, Problem> {
-    check_peer(&shared.app, parts)?;
-    let text = shared.read_body(body, REQUEST_BYTES_MAX).await?;
+    check_peer(context)?;
+    let text = context.shared.read_body(body, REQUEST_BYTES_MAX).await?;
     serde_json::from_slice(&text)
         .map_err(|error| Problem::invalid_request(format!("invalid cluster request: {error}")))
 }
@@ -82,23 +81,15 @@ pub(super) async fn ask_others<R: DeserializeOwned>(
 }
 
 /// `POST /v1/cluster/clients`: whether jobs should yield to the clients of this node.
-pub(crate) async fn report_clients(
-    shared: &Shared,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> HttpResult {
-    read_node_request::<()>(shared, parts, body).await?;
-    json::respond(&shared.app.partitions.alarms().has_clients())
+pub(crate) async fn report_clients(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    read_node_request::<()>(context, body).await?;
+    json::respond(&context.app.partitions.alarms().has_clients())
 }
 
 /// `POST /v1/cluster/heartbeat`: receives a heartbeat, or returns this process's identity.
-pub(crate) async fn heartbeat(
-    shared: &Shared,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> HttpResult {
-    let cluster = &shared.app.cluster;
-    match read_node_request(shared, parts, body).await? {
+pub(crate) async fn heartbeat(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let cluster = &context.app.cluster;
+    match read_node_request(context, body).await? {
         // A refusal is returned as data, because the sender needs to know its kind.
         cluster::HeartbeatRequest::Heartbeat(beat) => json::respond(&cluster.hear(&beat).await),
         cluster::HeartbeatRequest::Bare(beat) => match cluster.hear(&beat).await {
@@ -111,50 +102,34 @@ pub(crate) async fn heartbeat(
 
 /// `POST /v1/cluster/view`: whether a view that this node updates has progressed as far as another
 /// node needs.
-pub(crate) async fn confirm_view(
-    shared: &Shared,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> HttpResult {
-    let request: ProgressRequest = read_node_request(shared, parts, body).await?;
-    json::respond(&shared.app.views.confirm_progress(&request).await)
+pub(crate) async fn confirm_view(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let request: ProgressRequest = read_node_request(context, body).await?;
+    json::respond(&context.app.views.confirm_progress(&request).await)
 }
 
 /// `POST /v1/cluster/changes`: the rows that this node has changed in a view, if it updates it.
-pub(crate) async fn report_changes(
-    shared: &Shared,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> HttpResult {
-    json::respond(&shared.app.views.changes(&read_node_request(shared, parts, body).await?))
+pub(crate) async fn report_changes(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    json::respond(&context.app.views.changes(&read_node_request(context, body).await?))
 }
 
 /// `POST /v1/cluster/gather`: where to send the transactions of a family.
-pub(crate) async fn gather(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
-    json::respond(&shared.app.cluster.gather(read_node_request(shared, parts, body).await?))
+pub(crate) async fn gather(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    json::respond(&context.app.cluster.gather(read_node_request(context, body).await?))
 }
 
 /// `POST /v1/cluster/archive`: whether this node can see a file that another node wrote.
-pub(crate) async fn confirm_archive(
-    shared: &Shared,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> HttpResult {
-    let probe = read_node_request(shared, parts, body).await?;
-    match &shared.app.archiver {
+pub(crate) async fn confirm_archive(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let probe = read_node_request(context, body).await?;
+    match &context.app.archiver {
         Some(archiver) => json::respond(&archiver.sees(probe).await),
         None => json::respond(&false),
     }
 }
 
 /// `POST /v1/cluster/code`: reports this node's code, or takes part in a deploy.
-pub(crate) async fn report_code(
-    shared: &Shared,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> HttpResult {
+pub(crate) async fn report_code(context: Context<'_>, body: impl RequestBody) -> HttpResult {
     let (request, service) =
-        (read_node_request(shared, parts, body).await?, release_service(shared)?);
+        (read_node_request(context, body).await?, release_service(context.shared)?);
     // Spawned, so that loading continues if the other node stops waiting.
     let response = task::run(async move { service.respond(request).await }).await;
     json::respond(&response.map_err(|error| Problem::internal(error.to_string()))?)
@@ -162,8 +137,9 @@ pub(crate) async fn report_code(
 
 /// `POST /v1/cluster/link`: streams frames in the request and response bodies until either side
 /// closes.
-pub(crate) async fn link(app: &App, parts: &Parts, body: impl RequestBody) -> HttpResult {
-    check_peer(app, parts)?;
+pub(crate) async fn link(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let Context { app, parts, .. } = context;
+    check_peer(context)?;
     if parts.headers.get(CONTENT_TYPE).is_none_or(|given| given.as_bytes() != MEDIA_TYPE.as_bytes())
         || !app.cluster.is_understood_by(parts).await
     {

@@ -1,7 +1,7 @@
 //! The status of the deliveries of the feed, and resetting or dropping one.
 
-use crate::protocol::{Code, HttpResult, Problem, json, request, uncached};
-use crate::state::Shared;
+use crate::context::Context;
+use crate::protocol::{Code, HttpResult, Problem, json, uncached};
 use quokka_engine::delivery::{DeliveryError, Statuses};
 use quokka_engine::feed::{FeedError, Since};
 
@@ -15,9 +15,9 @@ fn problem(error: DeliveryError) -> Problem {
 }
 
 /// `GET /v1/admin/deliveries`.
-pub(crate) async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
-    request::parameters(query, [])?;
-    let all = match &shared.app.deliveries {
+pub(crate) async fn list(context: Context<'_>) -> HttpResult {
+    context.parameters([])?;
+    let all = match &context.app.deliveries {
         Some(deliveries) => deliveries.status().await.map_err(problem)?,
         None => Statuses::default(),
     };
@@ -25,8 +25,8 @@ pub(crate) async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
 }
 
 /// `POST /v1/admin/deliveries/{name}/reset`.
-pub(crate) async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> HttpResult {
-    let [since] = request::parameters(query, ["since"])?;
+pub(crate) async fn reset(context: Context<'_>, name: &str) -> HttpResult {
+    let [since] = context.parameters(["since"])?;
     let invalid = || {
         let detail = "since must be beginning, oldest, now, stored, or a valid token of this \
                       database's feed of types";
@@ -40,7 +40,7 @@ pub(crate) async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> H
         Some(token) => Some(Since::Token(token.to_owned())),
     };
     let deliveries =
-        shared.app.deliveries.as_ref().ok_or(DeliveryError::Unknown).map_err(problem)?;
+        context.app.deliveries.as_ref().ok_or(DeliveryError::Unknown).map_err(problem)?;
     let lag = match since {
         None => deliveries.resume(name).await.map_err(problem)?,
         Some(since) => deliveries.reset(name, &since).await.map_err(|error| match error {
@@ -52,10 +52,10 @@ pub(crate) async fn reset(shared: &Shared, name: &str, query: Option<&str>) -> H
 }
 
 /// `DELETE /v1/admin/deliveries/{name}`.
-pub(crate) async fn drop(shared: &Shared, name: &str, query: Option<&str>) -> HttpResult {
-    request::parameters(query, [])?;
+pub(crate) async fn drop(context: Context<'_>, name: &str) -> HttpResult {
+    context.parameters([])?;
     let not_found = || Problem::new(Code::NotFound, "no delivery of that name has a position");
-    let deliveries = shared.app.deliveries.as_ref().ok_or_else(not_found)?;
+    let deliveries = context.app.deliveries.as_ref().ok_or_else(not_found)?;
     if deliveries.is_configured(name) {
         let detail = "the delivery is in use: first remove its section on all nodes";
         return Err(Problem::invalid_request(detail));

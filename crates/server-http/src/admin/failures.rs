@@ -4,15 +4,15 @@
 //! histories of all their types.
 
 use super::cluster::{RESPONSE_TIMEOUT, ask_others, read_node_request};
+use crate::context::Context;
 use crate::endpoints::reads::entity_parameter;
 use crate::policy::LongIds;
-use crate::protocol::{HttpResult, RequestBody, json, request, uncached};
+use crate::protocol::{HttpResult, RequestBody, json, uncached};
 use crate::routes::FAILURES_PATH;
-use crate::state::{App, Shared};
-use hyper::http::request::Parts;
+use crate::state::App;
 use quokka_core::{EntityKey, EntityType};
 use quokka_engine::failures::{self, Group};
-use quokka_platform::access::{Access, Reach, Right};
+use quokka_platform::access::{Reach, Right};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -26,10 +26,10 @@ pub struct FailureList {
 }
 
 /// `GET /v1/admin/failures`.
-pub(crate) async fn list(app: &App, access: &Access, query: Option<&str>) -> HttpResult {
-    let [entity] = request::parameters(query, ["entity"])?;
-    let parse =
-        |text| entity_parameter(&app.types(access).with(LongIds::Any), text, Right::History);
+pub(crate) async fn list(context: Context<'_>) -> HttpResult {
+    let Context { app, access, .. } = context;
+    let [entity] = context.parameters(["entity"])?;
+    let parse = |text| entity_parameter(&context.types().with(LongIds::Any), text, Right::History);
     let entity = entity.as_deref().map(parse).transpose()?;
     let others = ask_others::<Vec<Group>>(app, FAILURES_PATH, &entity);
     let (mut groups, others) = tokio::join!(of_this_node(app, entity.as_ref()), others);
@@ -60,11 +60,11 @@ enum NodeRequest {
 }
 
 /// `POST /v1/cluster/failures`.
-pub(crate) async fn report(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
-    json::respond(&match read_node_request(shared, parts, body).await? {
-        NodeRequest::List(entity) => of_this_node(&shared.app, entity.as_ref()).await,
+pub(crate) async fn report(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    json::respond(&match read_node_request(context, body).await? {
+        NodeRequest::List(entity) => of_this_node(context.app, entity.as_ref()).await,
         NodeRequest::Forget { erased } => {
-            shared.app.partitions.failures().forget(&erased);
+            context.app.partitions.failures().forget(&erased);
             Vec::new()
         }
     })

@@ -1,8 +1,8 @@
 //! Reloads handlers, and reports or retries the migration of documents.
 
-use crate::protocol::{Code, HttpResult, Problem, json, request};
-use crate::state::{App, ReloadError, Shared};
-use hyper::http::request::Parts;
+use crate::context::Context;
+use crate::protocol::{Code, HttpResult, Problem, json};
+use crate::state::ReloadError;
 use quokka_core::{EntityType, HandlerVersion};
 use serde::Serialize;
 
@@ -20,26 +20,22 @@ struct LoadedType {
 }
 
 /// `GET` and `POST /v1/admin/reshape`.
-pub(crate) async fn migrate(app: &App, parts: &Parts) -> HttpResult {
-    request::parameters(parts.uri.query(), [])?;
-    if parts.method == hyper::Method::POST {
-        app.migrator.try_again().await.map_err(Problem::store)?;
+pub(crate) async fn migrate(context: Context<'_>) -> HttpResult {
+    context.parameters([])?;
+    if context.parts.method == hyper::Method::POST {
+        context.app.migrator.try_again().await.map_err(Problem::store)?;
     }
-    json::respond(&app.migrator.status().await.map_err(Problem::store)?)
+    json::respond(&context.app.migrator.status().await.map_err(Problem::store)?)
 }
 
 /// `POST /v1/admin/handlers/reload`.
-pub(crate) async fn reload(shared: &Shared, query: Option<&str>) -> HttpResult {
-    request::parameters(query, [])?;
-    let Some(reload) = &shared.app.reload else {
+pub(crate) async fn reload(context: Context<'_>) -> HttpResult {
+    context.parameters([])?;
+    let Some(reload) = &context.app.reload else {
         return Err(Problem::new(Code::NotFound, "this server has no handler directory to reload"));
     };
-    match shared
-        .reloads
-        .run(reload())
-        .await
-        .ok_or_else(|| Problem::internal("the handler reload ended unexpectedly"))?
-    {
+    let reloaded = context.shared.reloads.run(reload()).await;
+    match reloaded.ok_or_else(|| Problem::internal("the handler reload ended unexpectedly"))? {
         Ok((loaded, warnings)) => {
             let types = loaded.into_iter();
             let shown = types.map(|(name, handler_version)| LoadedType { name, handler_version });

@@ -2,10 +2,10 @@
 //!
 //! Starting a job needs the rules that single requests would. Its commands have no caller, though.
 
+use crate::context::Context;
 use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, json, request, uncached};
-use crate::state::{App, Shared};
+use crate::state::App;
 use hyper::Method;
-use hyper::http::request::Parts;
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::tasks::{JobId, JobOptions, TASK_NAME_MAX};
 use quokka_core::{EntityId, Json};
@@ -36,16 +36,17 @@ fn visible(access: &Access, mut job: JobStatus) -> JobStatus {
 }
 
 /// `GET /v1/admin/jobs`.
-pub(crate) async fn list(app: &App, access: &Access, query: Option<&str>) -> HttpResult {
-    request::parameters(query, [])?;
-    let jobs = app.tasks.jobs().await.map_err(Problem::store)?;
-    let jobs = Vec::from_iter(jobs.into_iter().map(|job| visible(access, job)));
+pub(crate) async fn list(context: Context<'_>) -> HttpResult {
+    context.parameters([])?;
+    let jobs = context.app.tasks.jobs().await.map_err(Problem::store)?;
+    let jobs = Vec::from_iter(jobs.into_iter().map(|job| visible(context.access, job)));
     json::respond(&json!({ "jobs": jobs })).map(uncached)
 }
 
 /// `GET` and `DELETE /v1/admin/jobs/{name}`.
-pub(crate) async fn one(app: &App, access: &Access, name: &str, parts: &Parts) -> HttpResult {
-    request::parameters(parts.uri.query(), [])?;
+pub(crate) async fn one(context: Context<'_>, name: &str) -> HttpResult {
+    let Context { app, access, parts, .. } = context;
+    context.parameters([])?;
     let found = match JobId::parse(name) {
         Some(id) if parts.method == Method::DELETE => app.tasks.cancel_job(&id).await,
         Some(id) => app.tasks.job(&id).await,
@@ -57,22 +58,17 @@ pub(crate) async fn one(app: &App, access: &Access, name: &str, parts: &Parts) -
 }
 
 /// `POST /v1/admin/jobs/{name}`.
-pub(crate) async fn start(
-    shared: &Shared,
-    access: &Access,
-    name: &str,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> HttpResult {
+pub(crate) async fn start(context: Context<'_>, name: &str, body: impl RequestBody) -> HttpResult {
+    let Context { app, shared, access, parts, .. } = context;
     let names = ["dry_run", "retry", "internal", "after", "resume"];
-    let [dry_run, retry, internal, after, resumes] = request::parameters(parts.uri.query(), names)?;
+    let [dry_run, retry, internal, after, resumes] = context.parameters(names)?;
     let is_dry = request::flag("dry_run", dry_run.as_deref())?;
     let retry = request::flag("retry", retry.as_deref())?;
     if request::flag("resume", resumes.as_deref())? {
         if is_dry || retry {
             return Err(Problem::invalid_query("resume", "resume excludes dry_run and retry"));
         }
-        return resume(&shared.app, access, name).await;
+        return resume(app, access, name).await;
     }
     let after = after.map(|id| EntityId::new(&id, ENTITY_ID_LIMIT).ok().filter(|_| is_dry));
     let invalid = || Problem::invalid_query("after", "after must be `next` from a dry run");
@@ -86,7 +82,6 @@ pub(crate) async fn start(
     let text = Json::canonical(&text).map_err(|error| Problem::malformed_json(&error))?;
     let options = JobOptions::parse(&text).map_err(Problem::invalid_request)?;
     shared.confirm_code(Instant::now()).await?;
-    let app = &shared.app;
     check(app, access, &options, request::flag("internal", internal.as_deref())?)?;
     let failed = |error| match error {
         JobError::Invalid(reason) => Problem::invalid_request(reason),

@@ -1,12 +1,11 @@
 //! `/v1/admin/releases`: lists releases, deploys or rolls back, and returns nodes to their files.
 
+use crate::context::Context;
 use crate::policy::ListenAddress;
 use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, json, request};
 use crate::state::releases::{Deployed, ReleaseRequest, ReleaseService};
 use crate::state::{ReloadError, Shared};
 use crate::transport::Client;
-use hyper::http::request::Parts;
-use quokka_platform::access::Access;
 use quokka_platform::task::{self, Task};
 use quokka_views::offload::offload;
 use std::sync::Arc;
@@ -20,22 +19,21 @@ const SMALL_BYTES_MAX: u64 = 16 << 10;
 const NOTE_MAX: usize = 500;
 
 /// `GET /v1/admin/releases`.
-pub(crate) async fn list(shared: &Shared, query: Option<&str>) -> HttpResult {
-    let [limit] = request::parameters(query, ["limit"])?;
+pub(crate) async fn list(context: Context<'_>) -> HttpResult {
+    let [limit] = context.parameters(["limit"])?;
     let limit = request::limit(limit.as_deref())?;
-    json::respond(&release_service(shared)?.list(limit).await.map_err(Problem::store)?)
+    json::respond(&release_service(context.shared)?.list(limit).await.map_err(Problem::store)?)
 }
 
 /// `POST /v1/admin/releases`.
 pub(crate) async fn deploy(
-    shared: &Shared,
+    context: Context<'_>,
     address: &ListenAddress,
-    access: &Access,
-    parts: &Parts,
     body: impl RequestBody,
 ) -> HttpResult {
-    request::parameters(parts.uri.query(), [])?;
-    let service = enabled(shared, address, access)?;
+    let Context { shared, access, parts, .. } = context;
+    context.parameters([])?;
+    let service = enabled(context, address)?;
     request::check_content(&parts.headers, Media::Json)?;
     let is_small = body.size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX);
     let upload = if is_small { None } else { Some(shared.deploys.upload.lock().await) };
@@ -46,7 +44,7 @@ pub(crate) async fn deploy(
     let caller = access.name().map(str::to_owned);
     if request.dry_run {
         drop(upload);
-        return run_dry(shared, parts, bytes, service.publish(request, caller.as_deref())).await;
+        return run_dry(context, bytes, service.publish(request, caller.as_deref())).await;
     }
     let turn = shared.deploys.change.clone().lock_owned().await;
     drop(upload);
@@ -58,19 +56,14 @@ pub(crate) async fn deploy(
 }
 
 /// `DELETE /v1/admin/releases`.
-pub(crate) async fn turn_off(
-    shared: &Shared,
-    address: &ListenAddress,
-    access: &Access,
-    parts: &Parts,
-) -> HttpResult {
-    let [dry_run] = request::parameters(parts.uri.query(), ["dry_run"])?;
+pub(crate) async fn turn_off(context: Context<'_>, address: &ListenAddress) -> HttpResult {
+    let [dry_run] = context.parameters(["dry_run"])?;
     let dry_run = request::flag("dry_run", dry_run.as_deref())?;
-    let service = enabled(shared, address, access)?;
+    let service = enabled(context, address)?;
     if dry_run {
-        return run_dry(shared, parts, 0, service.turn_off(true)).await;
+        return run_dry(context, 0, service.turn_off(true)).await;
     }
-    let turn = shared.deploys.change.clone().lock_owned().await;
+    let turn = context.shared.deploys.change.clone().lock_owned().await;
     respond(task::run(async move {
         let _turn = turn;
         service.turn_off(false).await
@@ -88,14 +81,13 @@ pub(super) fn release_service(shared: &Shared) -> Result<Arc<dyn ReleaseService>
 
 /// Fails unless the active release may be changed through this node and address.
 fn enabled(
-    shared: &Shared,
+    context: Context<'_>,
     address: &ListenAddress,
-    access: &Access,
 ) -> Result<Arc<dyn ReleaseService>, Problem> {
-    let service = release_service(shared)?;
+    let service = release_service(context.shared)?;
     let detail = if !service.is_enabled() {
         "deploys are disabled on this node: set handlers.deploy = true, and restart it"
-    } else if access.name().is_none() && !address.is_local {
+    } else if context.access.name().is_none() && !address.is_local {
         "without [auth], only a loopback address accepts deploys: create a token with \
          `quokka token new`, or set admin.listen to an address such as 127.0.0.1:9866"
     } else {
@@ -123,11 +115,11 @@ fn parse(body: &[u8]) -> Result<ReleaseRequest, Problem> {
 
 /// Runs the checks for an upload of this size, after earlier dry runs, until the client leaves.
 async fn run_dry(
-    shared: &Shared,
-    parts: &Parts,
+    context: Context<'_>,
     bytes: usize,
     checks: impl Future<Output = Result<Deployed, ReloadError>>,
 ) -> HttpResult {
+    let Context { shared, parts, .. } = context;
     let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
     let _share = shared.deploys.dry_run_bytes.try_acquire_many(permits).map_err(|_| {
         Problem::new(Code::Overloaded, "too many large dry runs are waiting; retry later")

@@ -2,10 +2,10 @@
 
 use super::cluster::{ask_others, read_node_request};
 use super::monitoring::render_metrics;
-use crate::protocol::{HttpResult, RequestBody, json, request, uncached};
+use crate::context::Context;
+use crate::protocol::{HttpResult, RequestBody, json, uncached};
 use crate::routes::STATISTICS_PATH;
 use crate::state::Shared;
-use hyper::http::request::Parts;
 use quokka_platform::metrics::CommandOutcome;
 use quokka_platform::metrics::timeline::{self, INTERVAL_SECONDS, Timeline};
 use serde::{Deserialize, Serialize};
@@ -83,11 +83,11 @@ fn command((name, sums): (&String, &Sums)) -> Value {
 }
 
 /// `GET /v1/admin/statistics`.
-pub(crate) async fn show(shared: &Shared, query: Option<&str>) -> HttpResult {
-    request::parameters(query, [])?;
-    let others = ask_others(&shared.app, STATISTICS_PATH, &());
-    let (own, mut reports) = tokio::join!(Report::of_this_node(shared), others);
-    reports.push((shared.app.options.node.clone(), Some(own)));
+pub(crate) async fn show(context: Context<'_>) -> HttpResult {
+    context.parameters([])?;
+    let others = ask_others(context.app, STATISTICS_PATH, &());
+    let (own, mut reports) = tokio::join!(Report::of_this_node(context.shared), others);
+    reports.push((context.app.options.node.clone(), Some(own)));
     let (mut all, mut nodes, mut missing) = (Report::default(), BTreeMap::new(), Vec::new());
     for (node, report) in reports {
         let Some(Report { gauges, commands, timeline }) = report else {
@@ -121,7 +121,7 @@ pub(crate) async fn show(shared: &Shared, query: Option<&str>) -> HttpResult {
 }
 
 /// `POST /v1/cluster/statistics`.
-pub(crate) async fn report(shared: &Shared, parts: &Parts, body: impl RequestBody) -> HttpResult {
-    read_node_request::<()>(shared, parts, body).await?;
-    json::respond(&Report::of_this_node(shared).await)
+pub(crate) async fn report(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    read_node_request::<()>(context, body).await?;
+    json::respond(&Report::of_this_node(context.shared).await)
 }

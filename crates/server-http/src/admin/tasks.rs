@@ -3,42 +3,33 @@
 //! A task's options contain request bodies, so only callers who may read the entity's history see
 //! them. Failure reasons quote exceptions, so only operators see them.
 
+use crate::context::Context;
 use crate::endpoints::reads;
 use crate::policy::LongIds;
-use crate::protocol::{Code, HttpResult, Problem, RequestId, json, request, uncached};
-use crate::state::{App, Shared};
-use crate::transport::Outgoing;
-use hyper::http::request::Parts;
+use crate::protocol::{Code, HttpResult, Problem, json, request, uncached};
 use quokka_core::EntityKey;
 use quokka_core::tasks::{JOBS, OPERATORS, TaskKey, task_name};
 use quokka_engine::cluster::RequestSender;
 use quokka_engine::partition::CommandError;
 use quokka_engine::tasks::status::{ListedTask, TaskList};
-use quokka_platform::access::{Access, Area, Right};
+use quokka_platform::access::{Area, Right};
 use quokka_storage::store::tasks::{Filter, State, TIMERS, TaskPosition};
 use serde_json::{Value, json};
 
 const OPERATOR: Right<'static> = Right::Admin(Area::Tasks);
 
 /// `GET /v1/entities/{type}/{id}/tasks`.
-pub(crate) async fn of_entity(
-    shared: &Shared,
-    access: &Access,
-    entity: EntityKey,
-    parts: &Parts,
-) -> HttpResult {
-    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
-    let [cursor, limit] = request::parameters(parts.uri.query(), ["cursor", "limit"])?;
+pub(crate) async fn of_entity(context: Context<'_>, entity: EntityKey) -> HttpResult {
+    let turn = context.page_turn().await?;
+    let [cursor, limit] = context.parameters(["cursor", "limit"])?;
     let filter = Filter { entity: Some(entity), ..Filter::default() };
-    Ok(turn.with(
-        page(&shared.app, access, &filter, false, cursor.as_deref(), limit.as_deref()).await?,
-    ))
+    Ok(turn.with(page(context, &filter, false, cursor.as_deref(), limit.as_deref()).await?))
 }
 
 /// `GET /v1/tasks`.
-pub(crate) async fn list(app: &App, access: &Access, query: Option<&str>) -> HttpResult {
+pub(crate) async fn list(context: Context<'_>) -> HttpResult {
     let [state, entity_type, entity, before, cursor, limit] =
-        request::parameters(query, ["state", "type", "entity", "before", "cursor", "limit"])?;
+        context.parameters(["state", "type", "entity", "before", "cursor", "limit"])?;
     let mut filter = Filter::default();
     let is_failing = state.as_deref() == Some("failing");
     if let Some(name) = state.filter(|_| !is_failing) {
@@ -49,13 +40,11 @@ pub(crate) async fn list(app: &App, access: &Access, query: Option<&str>) -> Htt
         filter.state = Some(found.ok_or_else(refused)?);
     }
     if let Some(name) = entity_type {
-        filter.entity_type = Some(app.types(access).find(&name, OPERATOR)?.0.clone());
+        filter.entity_type = Some(context.types().find(&name, OPERATOR)?.0.clone());
     }
     if let Some(entity) = entity {
-        filter.entity =
-            Some(reads::entity_parameter(&app.types(access).with(LongIds::Any), &entity, |_| {
-                OPERATOR
-            })?);
+        let types = context.types().with(LongIds::Any);
+        filter.entity = Some(reads::entity_parameter(&types, &entity, |_| OPERATOR)?);
     }
     if let Some(time) = before {
         if filter.state == Some(State::Stuck) {
@@ -66,17 +55,17 @@ pub(crate) async fn list(app: &App, access: &Access, query: Option<&str>) -> Htt
         let time = reads::microseconds(&time).ok_or_else(|| Problem::invalid_query("before", form));
         filter.before = Some((time? + 999).div_euclid(1000));
     }
-    page(app, access, &filter, is_failing, cursor.as_deref(), limit.as_deref()).await
+    page(context, &filter, is_failing, cursor.as_deref(), limit.as_deref()).await
 }
 
 async fn page(
-    app: &App,
-    access: &Access,
+    context: Context<'_>,
     filter: &Filter,
     is_failing: bool,
     cursor: Option<&str>,
     limit: Option<&str>,
 ) -> HttpResult {
+    let Context { app, access, .. } = context;
     let refused =
         || Problem::invalid_query("cursor", "cursor must be `next` from the previous page");
     let after = cursor.map(|cursor| TaskPosition::parse(cursor).ok_or_else(refused)).transpose()?;
@@ -105,53 +94,40 @@ async fn page(
 
 /// The task that a path identifies by entity type, entity id and name.
 fn named(
-    app: &App,
-    access: &Access,
+    context: Context<'_>,
     [entity_type, entity_id, name]: [&str; 3],
-    query: Option<&str>,
 ) -> Result<TaskKey, Problem> {
-    request::parameters(query, [])?;
-    let entity = app.types(access).with(LongIds::Any).entity(entity_type, entity_id, OPERATOR)?;
+    context.parameters([])?;
+    let entity = context.types().with(LongIds::Any).entity(entity_type, entity_id, OPERATOR)?;
     let name = task_name(name).map_err(|_| not_found(&entity))?;
     Ok(TaskKey { entity, name })
 }
 
 /// `DELETE /v1/entities/{type}/{id}/tasks/{name}`.
-pub(crate) async fn cancel(
-    app: &App,
-    access: &Access,
-    task: [&str; 3],
-    query: Option<&str>,
-    request_id: &RequestId,
-) -> HttpResult {
-    let task = named(app, access, task, query)?;
-    let sender = RequestSender::Client { trace_id: request_id.trace() };
-    let cancelled = app.tasks.cancel(&task, access.caller(), sender).await;
-    let version = cancelled.map_err(|error| failed(app, access, &task.entity, error))?;
+pub(crate) async fn cancel(context: Context<'_>, task: [&str; 3]) -> HttpResult {
+    let task = named(context, task)?;
+    let sender = RequestSender::Client { trace_id: context.request_id.trace() };
+    let cancelled = context.app.tasks.cancel(&task, context.access.caller(), sender).await;
+    let version = cancelled.map_err(|error| failed(context, &task.entity, error))?;
     let version = version.ok_or_else(|| not_found(&task.entity))?;
     done(&task, "version", version.into())
 }
 
 /// `POST /v1/entities/{type}/{id}/tasks/{name}/run`.
-pub(crate) async fn run(
-    app: &App,
-    access: &Access,
-    task: [&str; 3],
-    query: Option<&str>,
-) -> HttpResult {
-    let task = named(app, access, task, query)?;
+pub(crate) async fn run(context: Context<'_>, task: [&str; 3]) -> HttpResult {
+    let task = named(context, task)?;
     // Read this first, so that nothing can fail after the task has been triggered.
-    let are_calls_held = app.tasks.are_calls_held().await.map_err(Problem::store)?;
-    let row = app.tasks.run_now(&task).await;
-    let row = row.map_err(|error| failed(app, access, &task.entity, error))?;
+    let are_calls_held = context.app.tasks.are_calls_held().await.map_err(Problem::store)?;
+    let row = context.app.tasks.run_now(&task).await;
+    let row = row.map_err(|error| failed(context, &task.entity, error))?;
     let row = row.ok_or_else(|| not_found(&task.entity))?;
     done(&task, "held", (are_calls_held && ![TIMERS, JOBS].contains(&&*row.address)).into())
 }
 
 /// `POST /v1/admin/tasks/release`.
-pub(crate) async fn release(app: &App, query: Option<&str>) -> HttpResult {
-    request::parameters(query, [])?;
-    let were_held = app.tasks.release_calls().await.map_err(Problem::store)?;
+pub(crate) async fn release(context: Context<'_>) -> HttpResult {
+    context.parameters([])?;
+    let were_held = context.app.tasks.release_calls().await.map_err(Problem::store)?;
     json::respond(&json!({ "released": were_held })).map(uncached)
 }
 
@@ -169,10 +145,10 @@ fn not_found(EntityKey { entity_type, entity_id }: &EntityKey) -> Problem {
     Problem::new(Code::TaskNotFound, detail).with_entity(entity_type, entity_id)
 }
 
-fn failed(app: &App, access: &Access, entity: &EntityKey, error: CommandError) -> Problem {
+fn failed(context: Context<'_>, entity: &EntityKey, error: CommandError) -> Problem {
     let EntityKey { entity_type, entity_id } = entity;
     match error {
-        CommandError::UnknownEntityType if app.types(access).is_retired(entity_type) => {
+        CommandError::UnknownEntityType if context.types().is_retired(entity_type) => {
             Problem::entity_type_retired(entity_type).with_text("entity_id", entity_id.as_str())
         }
         CommandError::OutcomeUnknown => {

@@ -1,12 +1,13 @@
 //! Administration of views: status, dead letters, rebuilds and removal.
 
+use crate::context::Context;
 use crate::endpoints::{find_view, reads};
 use crate::policy::LongIds;
-use crate::protocol::{Code, HttpResult, Problem, body, json, request, uncached};
+use crate::protocol::{Code, HttpResult, Problem, body, json, uncached};
 use crate::routes::VIEW_PATH;
 use crate::state::App;
 use quokka_core::{EntityId, EntityType, Version};
-use quokka_platform::access::{Access, Area, Right};
+use quokka_platform::access::{Area, Right};
 use quokka_views::collection::documents::type_of;
 use quokka_views::status::ViewsStatus;
 use quokka_views::{DropError, ProgressRequest, Settle};
@@ -20,9 +21,9 @@ const LETTERS_MAX: usize = 1000;
 const REQUEST_MAX: Duration = Duration::from_secs(3);
 
 /// `GET /v1/views`.
-pub(crate) async fn list(app: &App, query: Option<&str>) -> HttpResult {
-    request::parameters(query, [])?;
-    let views = app.views.status().await.map_err(Problem::store)?;
+pub(crate) async fn list(context: Context<'_>) -> HttpResult {
+    context.parameters([])?;
+    let views = context.app.views.status().await.map_err(Problem::store)?;
     json::respond(&ViewsStatus { views }).map(uncached)
 }
 
@@ -41,15 +42,11 @@ struct DeadLetter<'a> {
 }
 
 /// `GET /v1/admin/views/{view}/dead-letters`.
-pub(crate) async fn dead_letters(
-    app: &App,
-    access: &Access,
-    name: &str,
-    query: Option<&str>,
-) -> HttpResult {
-    let view = find_view(app, access, name).await?;
-    request::parameters(query, [])?;
-    let letters = app.views.dead_letters(&view, LETTERS_MAX).await.map_err(Problem::store)?;
+pub(crate) async fn dead_letters(context: Context<'_>, name: &str) -> HttpResult {
+    let view = find_view(context.app, context.access, name).await?;
+    context.parameters([])?;
+    let letters =
+        context.app.views.dead_letters(&view, LETTERS_MAX).await.map_err(Problem::store)?;
     let waits = "blocked by an earlier event of the entity, or about to be retried";
     let shown = letters.iter().map(|(generation, letter)| DeadLetter {
         entity_type: &letter.entity.entity_type,
@@ -62,56 +59,42 @@ pub(crate) async fn dead_letters(
 }
 
 /// `POST /v1/admin/views/{view}/dead-letters/retry`, and `…/skip`.
-pub(crate) async fn settle(
-    app: &App,
-    access: &Access,
-    name: &str,
-    how: Settle,
-    query: Option<&str>,
-) -> HttpResult {
-    let view = find_view(app, access, name).await?;
-    let [entity] = request::parameters(query, ["entity"])?;
-    let entity = entity
-        .map(|entity| {
-            let right = |_| Right::Admin(Area::Views);
-            reads::entity_parameter(&app.types(access).with(LongIds::Any), &entity, right)
-        })
-        .transpose()?;
-    let left =
-        app.views.retry_or_skip(&view, entity.as_ref(), how).await.map_err(Problem::store)?;
+pub(crate) async fn settle(context: Context<'_>, name: &str, how: Settle) -> HttpResult {
+    let view = find_view(context.app, context.access, name).await?;
+    let [entity] = context.parameters(["entity"])?;
+    let right = |_| Right::Admin(Area::Views);
+    let parse = |text| reads::entity_parameter(&context.types().with(LongIds::Any), text, right);
+    let entity = entity.as_deref().map(parse).transpose()?;
+    let settled = context.app.views.retry_or_skip(&view, entity.as_ref(), how).await;
+    let left = settled.map_err(Problem::store)?;
     let shown = format!("{{\"view\":\"{}\",\"dead_letters\":{left}}}", view.name);
     Ok(uncached(body::response(shown)))
 }
 
 /// `POST /v1/admin/views/{view}/rebuild`.
-pub(crate) async fn rebuild(
-    app: &App,
-    access: &Access,
-    name: &str,
-    query: Option<&str>,
-) -> HttpResult {
-    let view = find_view(app, access, name).await?;
-    request::parameters(query, [])?;
-    app.partitions.log().refresh_catalog().await.map_err(Problem::store)?;
-    if let Some(reason) = app.views.cannot_rebuild(&view.name) {
+pub(crate) async fn rebuild(context: Context<'_>, name: &str) -> HttpResult {
+    let view = find_view(context.app, context.access, name).await?;
+    context.parameters([])?;
+    context.app.partitions.log().refresh_catalog().await.map_err(Problem::store)?;
+    if let Some(reason) = context.app.views.cannot_rebuild(&view.name) {
         return Err(Problem::new(Code::HistoryDropped, reason));
     }
-    let generation = app.views.rebuild(&view).await.map_err(Problem::store)?;
+    let generation = context.app.views.rebuild(&view).await.map_err(Problem::store)?;
     let shown = format!("{{\"view\":\"{}\",\"generation\":{generation}}}", view.name);
     Ok(uncached(body::response(shown)))
 }
 
 /// `DELETE /v1/admin/views/{view}`.
-pub(crate) async fn drop(app: &App, name: &str, query: Option<&str>) -> HttpResult {
-    request::parameters(query, [])?;
+pub(crate) async fn drop(context: Context<'_>, name: &str) -> HttpResult {
+    context.parameters([])?;
     let unknown = || {
         let detail = "the database has no view of that name; that of a queryable type is _TYPE";
         Problem::new(Code::UnknownView, detail).with_text("view", name)
     };
     EntityType::new(type_of(name).unwrap_or(name)).map_err(|_| unknown())?;
     let view = EntityType::trusted(name);
-    let generations = app.views.generation_numbers(&view).await.map_err(Problem::store)?;
-    if let Some(reason) = possible_use(app, &view, &generations).await {
+    let generations = context.app.views.generation_numbers(&view).await.map_err(Problem::store)?;
+    if let Some(reason) = possible_use(context.app, &view, &generations).await {
         let code = if type_of(name).is_some() { "the `query` export" } else { "its file" };
         let detail = format!("{reason}: first remove {code} from every node, and reload or deploy");
         return Err(Problem::new(Code::ViewInUse, detail).with_text("view", name));
@@ -119,7 +102,7 @@ pub(crate) async fn drop(app: &App, name: &str, query: Option<&str>) -> HttpResu
     if generations.is_empty() {
         return Err(unknown());
     }
-    app.views.drop_view(&view).await.map_err(|error| match error {
+    context.app.views.drop_view(&view).await.map_err(|error| match error {
         DropError::Store(error) => Problem::store(error),
         DropError::Sink(error) => Problem::sink(error),
     })?;

@@ -24,18 +24,16 @@ mod order;
 pub(crate) mod outbox;
 
 use super::commands;
+use crate::context::Context;
 use crate::policy::{BulkThrottle, ClientAddress, SingleCommands, Types};
 use crate::protocol::{
-    Code, Gone, HttpResult, Media, Problem, RequestBody, RequestId, command_response, request,
-    streamed,
+    Code, Gone, HttpResult, Media, Problem, RequestBody, command_response, request, streamed,
 };
-use crate::state::{App, Shared};
 use bytes::Bytes;
 use futures_util::future::poll_immediate;
 use http_body_util::BodyExt;
 use hyper::Version as HttpVersion;
-use hyper::header::{EXPECT, HeaderMap};
-use hyper::http::request::Parts;
+use hyper::header::EXPECT;
 use idle::LastActivity;
 use lines::{Lines, parse_line};
 pub(crate) use lines::{ParsedCommand, parse_command};
@@ -44,7 +42,7 @@ use outbox::Outbox;
 use quokka_core::{CommandId, CommandName, EntityId, EntityType};
 use quokka_engine::cluster::{Pending, RequestSender};
 use quokka_engine::partition::{Command, WhenFull};
-use quokka_platform::access::{Access, Reason};
+use quokka_platform::access::Reason;
 use quokka_platform::task;
 use std::net::IpAddr;
 use std::pin::pin;
@@ -71,24 +69,23 @@ const TRACED_LINES_MAX: u64 = 100;
 const CONFIRMED_FOR: Duration = Duration::from_secs(1);
 
 /// `POST /v1/commands`.
-pub(crate) async fn run(
-    shared: Arc<Shared>,
-    access: Access,
-    body: impl RequestBody,
-    request_id: RequestId,
-    parts: &Parts,
-) -> HttpResult {
+pub(crate) async fn run(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let parts = context.parts;
     request::check_accept(&parts.headers, Media::Lines)?;
     if !body.is_end_stream() {
         request::check_content(&parts.headers, Media::Lines)?;
     }
-    request::parameters(parts.uri.query(), [])?;
+    context.parameters([])?;
     let (chunks, sent) = mpsc::channel(CHUNKS);
     let (begun, has_begun) = oneshot::channel();
     let (body_read, is_body_read) = oneshot::channel();
     // Holding the head keeps the request's span open until the last result.
     let head = parts.clone();
+    let (shared, access) = (context.shared.clone(), context.access.clone());
+    let request_id = context.request_id.clone();
     let task = task::spawn(async move {
+        let (app, shared, access, request_id) = (&shared.app, &shared, &access, &request_id);
+        let context = Context { app, shared, access, parts: &head, request_id };
         // The window bounds this channel: every slot holds a permit, except the final slot of a
         // body that ends early.
         let (slots, waiting) = mpsc::unbounded_channel();
@@ -97,23 +94,21 @@ pub(crate) async fn run(
         let window = Window {
             permits: Arc::new(Semaphore::new(WINDOW)),
             bytes: Arc::new(Semaphore::new(WINDOW_BYTES)),
-            throttle: BulkThrottle::new(shared.app.options.bulk_window),
+            throttle: BulkThrottle::new(app.options.bulk_window),
         };
         let budget = body.size_hint().exact().is_some().then(|| shared.disk_budget.clone());
         let outbox = Outbox {
             chunks,
             activity: &activity,
-            idle_timeout: shared.app.options.idle_timeout,
+            idle_timeout: app.options.idle_timeout,
             budget,
             is_full: &is_full,
         };
         let reader = Reader {
-            shared: &shared,
-            access: &access,
+            context,
             client_address: ClientAddress::of(&head),
-            request_id: &request_id,
-            sender: shared.app.sender(&head, request_id.trace()),
-            untraced: shared.app.sender(&head, request_id.trace_id()),
+            sender: app.sender(&head, request_id.trace()),
+            untraced: app.sender(&head, request_id.trace_id()),
             slots,
             window,
             order: Order::default(),
@@ -121,15 +116,8 @@ pub(crate) async fn run(
             activity: &activity,
             is_full: &is_full,
             begun: Some(begun),
-            headers: &head.headers,
         };
-        let writer = Writer {
-            app: &shared.app,
-            access: &access,
-            request_id: &request_id,
-            texts,
-            buffer: String::new(),
-        };
+        let writer = Writer { context, texts, buffer: String::new() };
         let read = async {
             reader.run(body).await;
             is_full.cancel();
@@ -221,10 +209,8 @@ enum Next {
 }
 
 struct Reader<'a> {
-    shared: &'a Shared,
-    access: &'a Access,
+    context: Context<'a>,
     client_address: Option<IpAddr>,
-    request_id: &'a RequestId,
     sender: RequestSender<'a>,
     /// Used instead of `sender` for lines that get no spans.
     untraced: RequestSender<'a>,
@@ -238,13 +224,12 @@ struct Reader<'a> {
     is_full: &'a CancellationToken,
     /// Signalled when the first part of the body arrives, or the body ends.
     begun: Option<oneshot::Sender<()>>,
-    headers: &'a HeaderMap,
 }
 
 impl Reader<'_> {
     /// Ends at the end of the body, on the idle timeout, on disconnect, or on shutdown.
     async fn run(mut self, mut body: impl RequestBody) {
-        let mut lines = Lines::new(self.shared.app.options.bulk_line_max);
+        let mut lines = Lines::new(self.context.app.options.bulk_line_max);
         loop {
             let next = self.next(&mut body).await;
             if let Some(begun) = self.begun.take() {
@@ -280,6 +265,7 @@ impl Reader<'_> {
 
     /// Waits for more of the body.
     async fn next(&self, body: &mut impl RequestBody) -> Next {
+        let Context { app, shared, request_id, .. } = self.context;
         let wait = async {
             while let Some(frame) = body.frame().await {
                 self.activity.note();
@@ -288,7 +274,7 @@ impl Reader<'_> {
                     // Trailers are ignored.
                     Ok(Err(_)) => {}
                     Err(error) => {
-                        let request_id = self.request_id.as_str();
+                        let request_id = request_id.as_str();
                         tracing::debug!(%error, request_id, "bulk request body is incomplete");
                         return Next::Early(Problem::new(
                             Code::MalformedJson,
@@ -302,8 +288,8 @@ impl Reader<'_> {
         tokio::select! {
             biased;
             next = wait => next,
-            () = self.shared.stop_reading.cancelled() => Next::Early(Problem::shutting_down()),
-            () = self.activity.silence(self.shared.app.options.idle_timeout) => {
+            () = shared.stop_reading.cancelled() => Next::Early(Problem::shutting_down()),
+            () = self.activity.silence(app.options.idle_timeout) => {
                 let detail = "timed out waiting for the body; this line and later lines were \
                               not run";
                 Next::Early(Problem::new(Code::RequestTimeout, detail))
@@ -312,23 +298,23 @@ impl Reader<'_> {
     }
 
     async fn take(&mut self, number: u64, line: Result<Bytes, Problem>) -> Result<(), Halt> {
+        let Context { app, shared, access, .. } = self.context;
         let _kept_waiting = self.activity.keep_waiting();
         let bytes = line.as_ref().map_or(0, Bytes::len);
         let share = tokio::select! {
             biased;
             () = self.is_full.cancelled() => return Err(Halt::Full),
-            share = self.window.share(bytes, &self.shared.singles) => share.map_err(|Gone| Halt::Gone)?,
+            share = self.window.share(bytes, &shared.singles) => share.map_err(|Gone| Halt::Gone)?,
         };
         tokio::select! {
-            () = self.shared.rates.pace(self.access, self.client_address) => {}
+            () = shared.rates.pace(access, self.client_address) => {}
             // On shutdown, fail the line without waiting for the rate limit.
-            () = self.shared.stop.cancelled() => {}
+            () = shared.stop.cancelled() => {}
         }
         let sender = if number <= TRACED_LINES_MAX { self.sender } else { self.untraced };
         let outcome = match self.prepare(line).await {
             Ok((entity_type, command)) => {
-                let is_transaction =
-                    self.shared.app.partitions.is_transaction(&entity_type, &command.name);
+                let is_transaction = app.partitions.is_transaction(&entity_type, &command.name);
                 if self.order.must_wait(&entity_type, &command.entity_id, is_transaction) {
                     self.is_full
                         .run_until_cancelled(self.window.drain())
@@ -352,7 +338,7 @@ impl Reader<'_> {
     async fn refuse_the_rest(self, number: u64, mut body: impl RequestBody) {
         tracing::debug!(
             line = number,
-            request_id = self.request_id.as_str(),
+            request_id = self.context.request_id.as_str(),
             "bulk result buffer is full and the client is not reading"
         );
         let detail = "earlier results were not read in time and the result buffer is full \
@@ -366,19 +352,19 @@ impl Reader<'_> {
         &mut self,
         line: Result<Bytes, Problem>,
     ) -> Result<(EntityType, Command), Problem> {
-        let line = line?;
-        if self.shared.stop.is_cancelled() {
+        let (context, line) = (self.context, line?);
+        let Context { shared, access, .. } = context;
+        if shared.stop.is_cancelled() {
             return Err(Problem::shutting_down());
         }
-        if self.access.has_ended() {
+        if access.has_ended() {
             return Err(Problem::unauthenticated(Reason::Ended));
         }
-        let (shared, access, headers, now) =
-            (self.shared, self.access, self.headers, Instant::now());
+        let now = Instant::now();
         let since = self.missed_at.filter(|at| now - *at < CONFIRMED_FOR).unwrap_or(now);
         let has_missed = AtomicBool::new(false);
         let find = |types: &Types<'_>| {
-            let prepared = parse_line(&line)?.prepare(&shared.app, types, access, headers);
+            let prepared = parse_line(&line)?.prepare(context, types);
             has_missed.fetch_or(types.has_missed(), Ordering::Relaxed);
             prepared
         };
@@ -397,8 +383,8 @@ impl Reader<'_> {
     ) -> Outcome {
         let (entity_id, command_id, name) =
             (command.entity_id.clone(), command.command_id.clone(), command.name.clone());
-        let app = &self.shared.app;
-        match app.cluster.router().submit(&entity_type, command, WhenFull::Wait, sender).await {
+        let router = self.context.app.cluster.router();
+        match router.submit(&entity_type, command, WhenFull::Wait, sender).await {
             Ok(pending) => Outcome::Waiting(Box::new(Waiting {
                 pending,
                 name,
@@ -408,17 +394,14 @@ impl Reader<'_> {
             })),
             Err(error) => {
                 let key = (&entity_type, &entity_id, &command_id);
-                let types = app.types(self.access);
-                Outcome::Failed(commands::failed_by_name(error, key, name.as_str(), &types))
+                Outcome::Failed(commands::failed_by_name(self.context, error, key, name.as_str()))
             }
         }
     }
 }
 
 struct Writer<'a> {
-    app: &'a App,
-    access: &'a Access,
-    request_id: &'a RequestId,
+    context: Context<'a>,
     texts: mpsc::Sender<Bytes>,
     buffer: String,
 }
@@ -447,6 +430,7 @@ impl Writer<'_> {
     }
 
     async fn respond(&mut self, waiting: Waiting, line: u64) -> Result<(), Gone> {
+        let Context { app, access, request_id, .. } = self.context;
         let Waiting { pending, name, entity_type, entity_id, command_id } = waiting;
         let mut response = pin!(pending.answer());
         let handled = match poll_immediate(response.as_mut()).await {
@@ -456,23 +440,22 @@ impl Writer<'_> {
                 response.await
             }
         };
-        match handled.result.and_then(|found| commands::may_see(self.access, found)) {
+        match handled.result.and_then(|found| commands::may_see(access, found)) {
             Ok((response, replay)) => {
-                commands::wait_for_sync_views(self.app, &response).await;
+                commands::wait_for_sync_views(app, &response).await;
                 command_response::write_line(
                     &mut self.buffer,
                     &response,
                     replay,
-                    &self.app.identity,
-                    self.request_id,
+                    &app.identity,
+                    request_id,
                     line,
                 );
             }
             Err(error) => {
                 let key = (&entity_type, &entity_id, &command_id);
-                let types = self.app.types(self.access);
                 self.write_problem(
-                    commands::failed_by_name(error, key, name.as_str(), &types),
+                    commands::failed_by_name(self.context, error, key, name.as_str()),
                     line,
                 );
             }
@@ -482,9 +465,9 @@ impl Writer<'_> {
 
     fn write_problem(&mut self, problem: Problem, line: u64) {
         problem
-            .with_causes(self.app.options.shows_causes)
+            .with_causes(self.context.app.options.shows_causes)
             .with_number("line", line)
-            .write_line(&mut self.buffer, self.request_id);
+            .write_line(&mut self.buffer, self.context.request_id);
         self.buffer.push_str("}\n");
     }
 

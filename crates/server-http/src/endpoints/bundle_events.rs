@@ -2,25 +2,20 @@
 //! atomically with this one, by a transaction or a bundle.
 
 use super::reads;
+use crate::context::Context;
 use crate::protocol::{Code, HttpResult, Problem, body, request};
-use crate::state::Shared;
 use quokka_core::json::write_string;
 use quokka_core::{EntityKey, EntityType};
-use quokka_platform::access::{Access, Right};
+use quokka_platform::access::Right;
 use quokka_storage::log::{BundleMember, Order};
 use quokka_storage::store::Content;
 use std::fmt::Write;
 
 /// Lists the events whose history the caller may read.
-pub(crate) async fn list(
-    shared: &Shared,
-    access: &Access,
-    entity: EntityKey,
-    version: &str,
-    query: Option<&str>,
-) -> HttpResult {
-    request::parameters(query, [])?;
-    let (log, EntityKey { entity_type, entity_id }) = (shared.app.partitions.log(), &entity);
+pub(crate) async fn list(context: Context<'_>, entity: EntityKey, version: &str) -> HttpResult {
+    let Context { app, shared, access, .. } = context;
+    context.parameters([])?;
+    let (log, EntityKey { entity_type, entity_id }) = (app.partitions.log(), &entity);
     let no_version = || {
         Problem::new(Code::VersionNotFound, "the entity has no such version")
             .with_entity(entity_type, entity_id)
@@ -36,8 +31,7 @@ pub(crate) async fn list(
     }
     let (members, size) = match &stored.event.bundle {
         Some(part) if part.size > 1 => {
-            let mut types: Vec<EntityType> =
-                shared.app.partitions.handlers().keys().cloned().collect();
+            let mut types: Vec<EntityType> = app.partitions.handlers().keys().cloned().collect();
             types.sort_by_key(|name| name != entity_type);
             let _turn = shared.bundle_searches.lock().await;
             let members = log.bundle_members((&part.id, part.size), stored.committed_at, &types);

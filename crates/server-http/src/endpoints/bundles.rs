@@ -2,20 +2,15 @@
 
 use super::bulk::{ParsedCommand, parse_command};
 use super::{commands, reads};
-use crate::policy::{ClientAddress, Types};
-use crate::protocol::{
-    Code, HttpResult, Media, Problem, RequestBody, RequestId, body, command_response, request,
-};
-use crate::state::{App, Shared};
-use hyper::header::HeaderMap;
-use hyper::http::request::Parts;
+use crate::context::Context;
+use crate::policy::Types;
+use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, body, command_response};
 use quokka_core::feed_token::TypesCut;
 use quokka_core::json::write_string;
 use quokka_core::{CommandResponse, Failure, Json, LogIdentity, Position, Replay, pointer};
 use quokka_engine::partition::{
     BundleError, Bundled, Command, CommandError, Reference, Refusal, fill,
 };
-use quokka_platform::access::Access;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::HashSet;
@@ -34,21 +29,13 @@ struct Fields<'a> {
 }
 
 /// `POST /v1/bundles`.
-pub(crate) async fn run(
-    shared: &Shared,
-    access: &Access,
-    parts: &Parts,
-    body: impl RequestBody,
-    request_id: &RequestId,
-) -> HttpResult {
-    let app = &shared.app;
-    request::parameters(parts.uri.query(), [])?;
-    request::check_content(&parts.headers, Media::Json)?;
-    let text = shared.read_body(body, app.options.body_max).await?;
-    let find = |types: &Types<'_>| prepare(app, types, access, &text, &parts.headers, request_id);
+pub(crate) async fn run(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let Context { app, shared, access, parts, request_id } = context;
+    context.parameters([])?;
+    let text = context.read_body(body, Media::Json).await?;
+    let find = |types: &Types<'_>| prepare(context, types, &text);
     let bundle = shared.resolve_in_body(access, Instant::now(), text.len(), find).await?;
-    // The request itself has already been counted as one.
-    shared.rates.take_content(access, ClientAddress::of(parts), bundle.len() - 1)?;
+    context.count_items(bundle.len())?;
     // Read the identity first, so that the token is invalid if a log rollback loses the bundle.
     let log = app.partitions.log().identity();
     let sender = app.sender(parts, request_id.trace());
@@ -80,7 +67,7 @@ pub(crate) async fn run(
             command_response::mark_replay(&mut response, replay);
             response
         }
-        Err(error) => failed(app, access, error, &bundle, request_id).respond(request_id),
+        Err(error) => failed(context, error, &bundle).respond(request_id),
     };
     if let Some(owner) = &handled.by {
         command_response::mark_passed_on(&mut response, &shared.node, owner);
@@ -114,26 +101,19 @@ fn results_json(responses: &[Arc<CommandResponse>], token: &str, identity: &LogI
 }
 
 /// Parses a bundle, and validates each command and the bundle as a whole.
-fn prepare(
-    app: &App,
-    types: &Types<'_>,
-    access: &Access,
-    body: &[u8],
-    headers: &HeaderMap,
-    request_id: &RequestId,
-) -> Result<Vec<Bundled>, Problem> {
+fn prepare(context: Context<'_>, types: &Types<'_>, body: &[u8]) -> Result<Vec<Bundled>, Problem> {
     let text = Json::canonical_around(body, ENVELOPE_DEPTH)
         .map_err(|error| Problem::malformed_json(&error))?;
-    let commands = parse(&text, app.options.bundle_max)?;
+    let commands = parse(&text, context.app.options.bundle_max)?;
     let mut bundle = Vec::with_capacity(commands.len());
     for (index, command) in commands.into_iter().enumerate() {
         let prepared = command.and_then(|mut command| {
             let from = std::mem::take(&mut command.from);
             check_references(index, &command.request, &from)?;
-            let (entity_type, command) = command.prepare(app, types, access, headers)?;
+            let (entity_type, command) = command.prepare(context, types)?;
             Ok(Bundled { entity_type, command, from })
         });
-        bundle.push(prepared.map_err(|problem| problem.in_bundle(index, request_id))?);
+        bundle.push(prepared.map_err(|problem| problem.in_bundle(index, context.request_id))?);
     }
     let writes =
         |(_, one): &(usize, &Bundled)| !types.only_reads(&one.entity_type, &one.command.name);
@@ -220,17 +200,9 @@ fn check_references(index: usize, request: &Json, from: &[Reference]) -> Result<
     })
 }
 
-fn failed(
-    app: &App,
-    access: &Access,
-    error: BundleError,
-    bundle: &[Bundled],
-    request_id: &RequestId,
-) -> Problem {
+fn failed(context: Context<'_>, error: BundleError, bundle: &[Bundled]) -> Problem {
     match error {
-        BundleError::Refused { index, reason } => {
-            refused((app, access), reason, index, &bundle[index], request_id)
-        }
+        BundleError::Refused { index, reason } => refused(context, reason, index, &bundle[index]),
         BundleError::TooLarge => Problem::new(
             Code::RequestTooLarge,
             "the bundle is too large: its events, its responses or the values that `from` copies \
@@ -250,21 +222,15 @@ fn failed(
 }
 
 /// The problem of a bundle that failed because of one of its commands.
-fn refused(
-    (app, access): (&App, &Access),
-    reason: Refusal,
-    index: usize,
-    bundled: &Bundled,
-    request_id: &RequestId,
-) -> Problem {
+fn refused(context: Context<'_>, reason: Refusal, index: usize, bundled: &Bundled) -> Problem {
+    let Context { app, request_id, .. } = context;
     let Bundled { entity_type, command, .. } = bundled;
     let Command { entity_id, command_id, .. } = command;
     let named =
         |problem: Problem| problem.with_entity(entity_type, entity_id).with_command(command_id);
     let of_command = |error: CommandError| {
         let (key, name) = ((entity_type, entity_id, command_id), command.name.as_str());
-        commands::failed_by_name(error, key, name, &app.types(access))
-            .with_causes(app.options.shows_causes)
+        commands::failed_by_name(context, error, key, name).with_causes(app.options.shows_causes)
     };
     let problem = match reason {
         // Erasure removed the evidence of an earlier commit, so do not claim that nothing changed.

@@ -1,14 +1,12 @@
 //! Single commands: parses and submits one, and looks up the recorded result of one.
 
+use crate::context::Context;
 use crate::policy::Types;
-use crate::protocol::{
-    Code, HttpResult, Problem, RequestBody, RequestId, command_response, request,
-};
-use crate::state::{App, Shared};
+use crate::protocol::{Code, HttpResult, Problem, RequestBody, command_response, request};
+use crate::state::App;
 use crate::transport::CommandTurn;
 use futures_util::FutureExt;
 use hyper::header::{HeaderValue, LOCATION};
-use hyper::http::request::Parts;
 use quokka_core::{
     CommandId, CommandName, CommandResponse, EntityId, EntityKey, EntityType, Failure, Json,
     LogIdentity, Precondition, Replay,
@@ -93,16 +91,13 @@ fn new_entity_id(
 
 /// Runs the command of one request. Only an operator can run an internal one.
 pub(crate) async fn run(
-    shared: &Shared,
-    access: &Access,
+    context: Context<'_>,
     target: Target<'_>,
     is_operator: bool,
-    parts: &Parts,
     body: impl RequestBody,
-    request_id: &RequestId,
 ) -> HttpResult {
-    let app = &shared.app;
-    request::parameters(parts.uri.query(), [])?;
+    let Context { app, shared, access, parts, request_id } = context;
+    context.parameters([])?;
     let command_id = request::command_id(&parts.headers)?;
     let precondition = request::precondition(&parts.headers)?;
     let find =
@@ -114,7 +109,7 @@ pub(crate) async fn run(
     }
     command.caller = access.caller().cloned();
     shared.singles.note();
-    command.request = read_request(shared, target.command, parts, body).await?;
+    command.request = read_request(context, target.command, body).await?;
     let (entity_id, command_id) = (command.entity_id.clone(), command.command_id.clone());
     let turn = parts.extensions.get::<CommandTurn>();
     if let Some(turn) = turn {
@@ -134,7 +129,7 @@ pub(crate) async fn run(
         }
         Err(error) => {
             let key = (&entity_type, &entity_id, &command_id);
-            let problem = failed_by_name(error, key, target.command, &app.types(access))
+            let problem = failed_by_name(context, error, key, target.command)
                 .with_causes(app.options.shows_causes);
             let mut response = problem.respond(request_id);
             let (name, value) = command_response::idempotency_key(&command_id);
@@ -192,9 +187,8 @@ pub(crate) async fn wait_for_sync_views(app: &App, response: &CommandResponse) {
 
 /// Reads the request of a command. An empty body is `null`.
 async fn read_request(
-    shared: &Shared,
+    context: Context<'_>,
     command: &str,
-    parts: &Parts,
     body: impl RequestBody,
 ) -> Result<Json, Problem> {
     if body.is_end_stream() {
@@ -202,30 +196,28 @@ async fn read_request(
     }
     // A body of unknown length may turn out to be empty, and then needs no `Content-Type`.
     if body.size_hint().lower() > 0 {
-        request::check_command_content(&parts.headers, command)?;
+        request::check_command_content(&context.parts.headers, command)?;
     }
-    let text = shared.read_body(body, shared.app.options.body_max).await?;
+    let text = context.shared.read_body(body, context.app.options.body_max).await?;
     if text.is_empty() {
         return Ok(Json::null());
     }
-    request::check_command_content(&parts.headers, command)?;
+    request::check_command_content(&context.parts.headers, command)?;
     let request = offload(text.len(), || Json::canonical(&text)).await;
     request.map_err(|error| Problem::malformed_json(&error))
 }
 
 /// `GET /v1/entities/{type}/{id}/commands/{command_id}`.
 pub(crate) async fn look_up(
-    app: &App,
-    access: &Access,
+    context: Context<'_>,
     entity: EntityKey,
     command_id: &str,
-    parts: &Parts,
-    request_id: &RequestId,
 ) -> HttpResult {
+    let Context { app, access, parts, request_id, .. } = context;
     let entity @ EntityKey { entity_type, entity_id } = &entity;
     let command_id =
         CommandId::new(command_id).map_err(|error| Problem::invalid_command_id(&error))?;
-    request::parameters(parts.uri.query(), [])?;
+    context.parameters([])?;
     let sender = app.sender(parts, request_id.trace_id());
     let found = app.cluster.router().look_up(entity, &command_id, sender).await;
     let found = found.map_err(|error| failed(error, entity_type, entity_id, &command_id))?;
@@ -278,11 +270,12 @@ pub(crate) fn failed(
 
 /// Like [`failed`], but lists the available commands if `name` is unknown.
 pub(crate) fn failed_by_name(
+    context: Context<'_>,
     error: CommandError,
     key: (&EntityType, &EntityId, &CommandId),
     name: &str,
-    types: &Types<'_>,
 ) -> Problem {
+    let types = context.types();
     if matches!(error, CommandError::UnknownEntityType) && types.is_retired(key.0) {
         return Problem::entity_type_retired(key.0)
             .with_text("entity_id", key.1.as_str())

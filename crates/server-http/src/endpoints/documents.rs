@@ -3,16 +3,15 @@
 
 use super::reads::{self, PAGE_BYTES};
 use super::{listing, min_token};
-use crate::policy::{ClientAddress, Types};
-use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, body, request};
-use crate::state::{App, Shared};
-use crate::transport::Outgoing;
-use hyper::http::request::Parts;
+use crate::context::Context;
+use crate::policy::Types;
+use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, body};
+use crate::state::App;
 use quokka_core::{
     EntityId, EntityKey, EntityType, Event, EventPosition, Json, StoredEvent, Version,
 };
 use quokka_engine::partition::CachedDocument;
-use quokka_platform::access::{Access, Right};
+use quokka_platform::access::Right;
 use quokka_storage::log::{Source, When};
 use quokka_storage::store::scan::NewestState;
 use quokka_storage::store::{Listing, StoreError};
@@ -56,8 +55,9 @@ async fn newest(
 }
 
 /// `GET /v1/entities/{type}/{id}`.
-pub(crate) async fn one(app: &App, entity: EntityKey, parts: &Parts) -> HttpResult {
-    let (entity @ EntityKey { entity_type, entity_id }, query) = (&entity, parts.uri.query());
+pub(crate) async fn one(context: Context<'_>, entity: EntityKey) -> HttpResult {
+    let Context { app, parts, .. } = context;
+    let (entity @ EntityKey { entity_type, entity_id }, query) = (&entity, context.query());
     let source = min_token::source(app, query, reads::OF_ENTITY)?;
     if reads::when(query)? != When::Now {
         return Box::pin(reads::entity(&source, entity, query, &parts.headers)).await;
@@ -77,21 +77,15 @@ pub(crate) async fn one(app: &App, entity: EntityKey, parts: &Parts) -> HttpResu
 }
 
 /// `GET /v1/entities/{type}` without a query.
-pub(crate) async fn list(
-    shared: &Shared,
-    access: &Access,
-    entity_type: &str,
-    parts: &Parts,
-) -> HttpResult {
-    let (app, query) = (&shared.app, parts.uri.query());
-    let types = app.types(access);
+pub(crate) async fn list(context: Context<'_>, entity_type: &str) -> HttpResult {
+    let Context { app, access, .. } = context;
+    let (types, query) = (context.types(), context.query());
     let source = min_token::source(app, query, listing::PARAMETERS)?;
     let request = listing::Request::parse(&types, entity_type, query)?;
     if !request.shows_states {
         return listing::respond(&request.find(&source, access).await?.0);
     }
-    let (turn, entity_type) =
-        (Outgoing::page_turn(parts, &shared.stop).await?, &request.entity_type);
+    let (turn, entity_type) = (context.page_turn().await?, &request.entity_type);
     let (Listing { entities, mut next }, states) = request.find(&source, access).await?;
     let shape = shape_of(app, entity_type);
     let states = states.into_iter().filter(|(_, it)| it.shape >= shape);
@@ -208,21 +202,14 @@ async fn read_some(
 }
 
 /// `POST /v1/reads`.
-pub(crate) async fn many(
-    shared: &Shared,
-    access: &Access,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> HttpResult {
-    let app = &shared.app;
-    let source = min_token::source(app, parts.uri.query(), ["min"])?;
-    request::check_content(&parts.headers, Media::Json)?;
-    let text = shared.read_body(body, app.options.body_max).await?;
+pub(crate) async fn many(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let Context { app, shared, access, .. } = context;
+    let source = min_token::source(app, context.query(), ["min"])?;
+    let text = context.read_body(body, Media::Json).await?;
     let find = |types: &Types<'_>| parse(types, &text);
     let wanted = shared.resolve_in_body(access, Instant::now(), text.len(), find).await?;
-    // The request itself has already been counted as one.
-    shared.rates.take_content(access, ClientAddress::of(parts), wanted.len().saturating_sub(1))?;
-    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    context.count_items(wanted.len())?;
+    let turn = context.page_turn().await?;
     let mut found: HashMap<EntityKey, Document> = HashMap::new();
     let (mut out, mut bytes, mut next) = (String::from("{\"entities\":["), 0, None);
     for (index, entity) in wanted.iter().enumerate() {

@@ -1,25 +1,20 @@
 //! Erases an entity or a caller permanently.
 
 use super::reads;
-use crate::protocol::{Code, HttpResult, Problem, RequestId, json, request};
+use crate::context::Context;
+use crate::protocol::{Code, HttpResult, Problem, json};
 use crate::routes::ALL_TYPES;
-use crate::state::Shared;
 use quokka_core::EntityKey;
 use quokka_maintenance::erasure::{CallerEraser, EraseError};
 use quokka_platform::access::caller::KNOWN_MAX;
-use quokka_platform::access::{Access, Reach, Right};
+use quokka_platform::access::{Reach, Right};
 use quokka_platform::task;
 
 /// `DELETE /v1/entities/{type}/{id}`: continues if the client disconnects.
-pub(crate) async fn run(
-    shared: &Shared,
-    access: &Access,
-    entity: EntityKey,
-    query: Option<&str>,
-    request_id: &RequestId,
-) -> HttpResult {
-    request::parameters(query, [])?;
-    let (eraser, key) = (shared.app.eraser.clone(), entity.clone());
+pub(crate) async fn run(context: Context<'_>, entity: EntityKey) -> HttpResult {
+    let Context { app, shared, access, request_id, .. } = context;
+    context.parameters([])?;
+    let (eraser, key) = (app.eraser.clone(), entity.clone());
     let permit = shared.erasures.clone().acquire_owned().await;
     let (access, request_id) = (access.clone(), request_id.clone());
     let erased = task::run(async move {
@@ -46,23 +41,18 @@ pub(crate) async fn run(
 }
 
 /// `DELETE /v1/callers/{name}`: continues if the client disconnects.
-pub(crate) async fn caller(
-    shared: &Shared,
-    access: &Access,
-    name: &str,
-    query: Option<&str>,
-    request_id: &RequestId,
-) -> HttpResult {
+pub(crate) async fn caller(context: Context<'_>, name: &str) -> HttpResult {
+    let Context { app, shared, access, request_id, .. } = context;
     if access.reach(Right::Erase(ALL_TYPES)) != Reach::Everything {
         return Err(Problem::forbidden());
     }
-    request::parameters(query, [])?;
+    context.parameters([])?;
     if name.len() > KNOWN_MAX {
         return Err(Problem::invalid_request(format!(
             "no caller's name has over {KNOWN_MAX} bytes"
         )));
     }
-    let eraser = CallerEraser::new(shared.app.migrator.store.clone(), &shared.app.eraser);
+    let eraser = CallerEraser::new(app.migrator.store.clone(), &app.eraser);
     let permit = shared.erasures.clone().acquire_owned().await;
     let (subject, access, request_id) = (name.to_owned(), access.clone(), request_id.clone());
     let erased = task::run(async move {

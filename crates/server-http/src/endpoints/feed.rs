@@ -7,16 +7,16 @@
 //! event, and the client resumes from the last id it received.
 
 use super::reads;
+use crate::context::Context;
 use crate::policy::{LongIds, Types};
 use crate::protocol::{
     Body, CHUNK_BYTES, EventStream, Gone, HEARTBEAT, HttpResult, Media, Problem, RequestBody,
     RequestId, body, request, uncached,
 };
 use crate::state::{CallerSlot, Shared};
-use crate::transport::{Client, Outgoing, Watch};
+use crate::transport::{Client, Watch};
 use humantime_serde::re::humantime::parse_duration;
 use hyper::header::HeaderName;
-use hyper::http::request::Parts;
 use hyper::{Method, Response};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::json::write_string;
@@ -59,21 +59,15 @@ struct Query {
 }
 
 /// `GET /v1/feed`, and `POST` with parameters in a form, because a token can be too long for a URL.
-pub(crate) async fn run(
-    shared: &Arc<Shared>,
-    access: &Access,
-    parts: &Parts,
-    body: impl RequestBody,
-    request_id: &RequestId,
-) -> HttpResult {
-    let (feed, since) = (&shared.app.feed, Instant::now());
-    let mut text = parts.uri.query().unwrap_or_default().to_owned();
+pub(crate) async fn run(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let Context { app, shared, access, parts, request_id } = context;
+    let (feed, since) = (&app.feed, Instant::now());
+    let mut text = context.query().unwrap_or_default().to_owned();
     if parts.method == Method::POST {
-        request::check_content(&parts.headers, Media::Form)?;
-        let form = shared.read_body(body, shared.app.options.body_max).await?;
+        let form = context.read_body(body, Media::Form).await?;
         text = format!("{text}&{}", String::from_utf8_lossy(form.trim_ascii()));
     }
-    let parse = || query(&shared.app.types(access).with(LongIds::Any), access, Some(&text));
+    let parse = || query(&context.types().with(LongIds::Any), access, Some(&text));
     let mut query = shared.with_active_code(since, || offload(text.len(), parse)).await?;
     drop(text);
     if let Some(own) = only_entity(access, &query.scope) {
@@ -92,7 +86,7 @@ pub(crate) async fn run(
         if let Some(last) = parts.headers.get(LAST_EVENT_ID).filter(|last| !last.is_empty()) {
             query.since = Since::Token(last.to_str().unwrap_or_default().to_owned());
         }
-        let catalog = shared.app.partitions.log().catalog();
+        let catalog = app.partitions.log().catalog();
         let has_dropped = query.scope.types().iter().any(|it| catalog.has_dropped(it));
         let mut follower = feed
             .follow(query.scope, &query.since, selection, Freshness::Cached)
@@ -108,9 +102,9 @@ pub(crate) async fn run(
     }
     request::check_accept(&parts.headers, Media::Json)?;
     match query.order {
-        Order::Ascending => page(shared, access, query, selection, parts, &watch).await,
+        Order::Ascending => page(context, query, selection, &watch).await,
         Order::Descending => {
-            let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+            let turn = context.page_turn().await?;
             page_back(feed, query, selection).await.map(|response| turn.with(response))
         }
     }
@@ -219,16 +213,15 @@ fn entity_types(types: &Types<'_>, names: &str) -> Result<Vec<EntityType>, Probl
 
 /// Returns a page in ascending order, waiting up to the timeout if there are no events yet.
 async fn page(
-    shared: &Shared,
-    access: &Access,
+    context: Context<'_>,
     query: Query,
     selection: Selection,
-    parts: &Parts,
     watch: &Watch,
 ) -> HttpResult {
+    let Context { app, shared, access, .. } = context;
     let deadline = Instant::now() + query.timeout;
     let fresh = if query.timeout.is_zero() { Freshness::Now } else { Freshness::Cached };
-    let feed = &shared.app.feed;
+    let feed = &app.feed;
     let mut follower = feed
         .follow(query.scope, &query.since, selection, fresh)
         .await
@@ -241,7 +234,7 @@ async fn page(
         if access.has_ended() {
             return Err(Problem::unauthenticated(Reason::Ended));
         }
-        turn = Outgoing::page_turn(parts, &shared.stop).await?;
+        turn = context.page_turn().await?;
         let page =
             match follower.next(query.limit - events.len(), PAGE_BYTES - bytes, Tokens::None).await
             {

@@ -3,10 +3,10 @@
 //! A 2xx ends the sender's retries, so it is returned only for a delivery that has an event.
 
 use super::commands::{failed, wait_for_sync_views};
+use crate::context::Context;
 use crate::policy::ClientAddress;
 use crate::protocol::{
-    Body, Code, HttpResult, Problem, RequestBody, RequestId, body, read_raw_body, request,
-    with_headers,
+    Body, Code, HttpResult, Problem, RequestBody, body, read_raw_body, request, with_headers,
 };
 use crate::state::Shared;
 use bytes::Bytes;
@@ -62,12 +62,11 @@ impl From<Unverified> for Refusal {
 
 /// Handles one delivery. The query is ignored, because it is not signed.
 pub(crate) async fn receive(
-    shared: &Shared,
+    context: Context<'_>,
     name: &str,
-    parts: &Parts,
     body: impl RequestBody,
-    request_id: &RequestId,
 ) -> HttpResult {
+    let Context { app, shared, parts, .. } = context;
     let refuse = |name: &str, Refusal { outcome, reason, problem }| {
         outcome.count(name);
         note_refusal(shared, name, reason);
@@ -78,18 +77,18 @@ pub(crate) async fn receive(
         }
         Err(problem)
     };
-    let Some(hook) = shared.app.hooks.get(name) else {
+    let Some(hook) = app.hooks.get(name) else {
         // The name comes from anybody, and must not become a label.
         return refuse("", Refusal::unauthenticated(HookOutcome::Unverified, "no such hook"));
     };
-    let body = match read_verified(shared, &hook, parts, body).await {
+    let body = match read_verified(context, &hook, body).await {
         Ok(body) => body,
         Err(refusal) => return refuse(name, refusal),
     };
     if let Some(challenge) = offload(body.len(), || hook.scheme().challenge(&body)).await {
         return Ok(with_headers(body::response(challenge), [(CONTENT_TYPE, "text/plain")]));
     }
-    let outcome = deliver(shared, &hook, parts, &body, request_id).await;
+    let outcome = deliver(context, &hook, &body).await;
     outcome.as_ref().map_or(HookOutcome::Failed, |outcome| *outcome).count(name);
     outcome.map(|_| Response::new(Body::empty()))
 }
@@ -108,14 +107,14 @@ fn note_refusal(shared: &Shared, name: &str, reason: &str) {
 /// Reads the body if the headers look genuine, and verifies it. Until then the sender is anybody,
 /// so the memory and the time that it gets are bounded.
 async fn read_verified(
-    shared: &Shared,
+    context: Context<'_>,
     hook: &Hook,
-    parts: &Parts,
     body: impl RequestBody,
 ) -> Result<Bytes, Refusal> {
+    let Context { app, shared, parts, .. } = context;
     // Not the movable test clock: the sender signs the real time.
     let claim = hook.verifier.claim(&parts.headers, SystemTime::now())?;
-    let (bytes_max, limit) = (shared.app.options.body_max, shared.app.options.body_timeout);
+    let (bytes_max, limit) = (app.options.body_max, app.options.body_timeout);
     let mut held: Option<SemaphorePermit<'_>> = None;
     let admit = |length: usize| {
         let counted = UNCOUNTED_BYTES + held.as_ref().map_or(0, SemaphorePermit::num_permits);
@@ -143,14 +142,8 @@ async fn read_verified(
     Ok(body)
 }
 
-async fn deliver(
-    shared: &Shared,
-    hook: &Hook,
-    parts: &Parts,
-    body: &[u8],
-    request_id: &RequestId,
-) -> Result<HookOutcome, Problem> {
-    let app = &shared.app;
+async fn deliver(context: Context<'_>, hook: &Hook, body: &[u8]) -> Result<HookOutcome, Problem> {
+    let Context { app, shared, parts, request_id, .. } = context;
     let Hook { name, entity_type, command, .. } = hook;
     request::check_encoding(&parts.headers)
         .inspect_err(|_| note_refusal(shared, name, "the body is compressed"))?;

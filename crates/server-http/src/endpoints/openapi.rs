@@ -4,6 +4,7 @@
 //! the operations that the route table allows the caller, so it reveals no hidden type, command or
 //! view.
 
+use crate::context::Context;
 use crate::policy::{Audience, Needs};
 use crate::protocol::{Body, Code, HttpResult, NOT_MODIFIED, Problem, body, request};
 use crate::routes::{Endpoint, Match};
@@ -26,13 +27,9 @@ use sha2::{Digest, Sha256};
 const ANY: &str = "*";
 
 /// `GET /v1/openapi.json`.
-pub(crate) async fn openapi(
-    app: &App,
-    audience: Audience,
-    access: &Access,
-    parts: &Parts,
-) -> HttpResult {
-    request::parameters(parts.uri.query(), [])?;
+pub(crate) async fn openapi(context: Context<'_>, audience: Audience) -> HttpResult {
+    let Context { app, access, parts, .. } = context;
+    context.parameters([])?;
     let (declared, access) = (active_modules(app).declared, access.clone());
     let has_console = app.options.has_console;
     // With hundreds of commands, this takes too long to run on an async worker thread.
@@ -43,14 +40,14 @@ pub(crate) async fn openapi(
 }
 
 /// `GET /v1/schemas`. Never filtered, because in a comparison hidden modules would look new.
-pub(crate) fn schemas(app: &App, access: &Access, parts: &Parts) -> HttpResult {
-    if !knows_all(access) {
+pub(crate) fn schemas(context: Context<'_>) -> HttpResult {
+    if !knows_all(context.access) {
         let detail =
             "this endpoint describes all modules, so it requires command:*, read:* and view:*";
         return Err(Problem::new(Code::Forbidden, detail));
     }
-    request::parameters(parts.uri.query(), [])?;
-    Ok(tagged(text(&active_modules(app))?, parts))
+    context.parameters([])?;
+    Ok(tagged(text(&active_modules(context.app))?, context.parts))
 }
 
 fn knows_all(access: &Access) -> bool {

@@ -6,13 +6,11 @@
 mod tests;
 
 use super::min_token;
+use crate::context::Context;
 use crate::policy::Types;
 use crate::protocol::{Body, Code, HttpResult, NOT_MODIFIED, Problem, body, etag, request};
-use crate::state::Shared;
-use crate::transport::Outgoing;
 use hyper::Response;
 use hyper::header::{ETAG, HeaderMap};
-use hyper::http::request::Parts;
 use jiff::SignedDuration;
 use jiff::civil::date;
 use jiff::fmt::temporal::Pieces;
@@ -211,10 +209,10 @@ fn page(query: Option<&str>) -> Result<Page, Problem> {
 }
 
 /// `GET /v1/entities/{type}/{id}/events`.
-pub(crate) async fn events(shared: &Shared, entity: EntityKey, parts: &Parts) -> HttpResult {
-    let source = min_token::source(&shared.app, parts.uri.query(), OF_HISTORY)?;
-    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
-    Ok(turn.with(history(&source, &entity, parts.uri.query()).await?))
+pub(crate) async fn events(context: Context<'_>, entity: EntityKey) -> HttpResult {
+    let source = min_token::source(context.app, context.query(), OF_HISTORY)?;
+    let turn = context.page_turn().await?;
+    Ok(turn.with(history(&source, &entity, context.query()).await?))
 }
 
 /// One page of an entity's history.

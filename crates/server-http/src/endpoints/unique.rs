@@ -2,12 +2,13 @@
 //! entity, both on the primary, so it is as consistent as a read by id.
 
 use super::reads;
+use crate::context::Context;
 use crate::protocol::{HttpResult, Problem, body, uncached};
 use crate::state::App;
 use quokka_core::unique::{UniqueValue, ValueHash};
 use quokka_core::{EntityId, EntityType, Json, StoredEvent, SystemCommand};
 use quokka_handler::system_commands;
-use quokka_platform::access::{Access, Right};
+use quokka_platform::access::Right;
 use quokka_storage::store::StoreError;
 
 /// Precedes the name of a constraint in the query.
@@ -18,12 +19,12 @@ const ATTEMPTS_MAX: usize = 10;
 /// `GET /v1/entities/{type}?unique.NAME=VALUE`. An entity that the caller may not read is omitted,
 /// exactly as if the value were free.
 pub(super) async fn look_up(
-    app: &App,
-    access: &Access,
+    context: Context<'_>,
     entity_type: &EntityType,
     constraints: &[String],
     parameters: &[(String, String)],
 ) -> HttpResult {
+    let Context { app, access, .. } = context;
     // The result always satisfies these two.
     let mut given = parameters.iter().filter(|(name, _)| name != "min" && name != "include");
     let (Some((parameter, text)), None) = (given.next(), given.next()) else {

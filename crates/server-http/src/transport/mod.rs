@@ -10,7 +10,7 @@ mod incoming_body;
 pub(super) mod listener;
 mod open_files;
 
-pub(super) use backpressure::Outgoing;
+pub(super) use backpressure::{Outgoing, PageTurn};
 pub(super) use command_order::CommandTurn;
 pub(super) use connection::stop_linger;
 pub(super) use disconnect::{Client, Watch};

@@ -1,14 +1,12 @@
 //! Splits a bulk request into lines, and parses the commands of bulk requests and bundles.
 
+use crate::context::Context;
 use crate::endpoints::commands::{self, Target};
 use crate::policy::Types;
 use crate::protocol::{Code, IDEMPOTENCY_KEY, Problem, without_mark};
-use crate::state::App;
 use bytes::{Buf, Bytes};
-use hyper::header::HeaderMap;
 use quokka_core::{CommandId, EntityType, Json, Precondition, Version};
 use quokka_engine::partition::{Command, Reference};
-use quokka_platform::access::Access;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -99,12 +97,10 @@ impl ParsedCommand {
     /// missing ids.
     pub(crate) fn prepare(
         self,
-        app: &App,
+        context: Context<'_>,
         types: &Types<'_>,
-        access: &Access,
-        headers: &HeaderMap,
     ) -> Result<(EntityType, Command), Problem> {
-        if self.command_id.is_none() && headers.contains_key(IDEMPOTENCY_KEY) {
+        if self.command_id.is_none() && context.parts.headers.contains_key(IDEMPOTENCY_KEY) {
             // The header shows that the client expects safe retries, but without command ids a
             // retry would run every command again.
             let detail = "this command has no command_id; the Idempotency-Key header applies only \
@@ -118,8 +114,8 @@ impl ParsedCommand {
         };
         let precondition = self.if_version.map(Precondition::Version);
         let (entity_type, command) =
-            commands::prepare(types, &app.identity, target, self.command_id, precondition)?;
-        let caller = access.caller().cloned();
+            commands::prepare(types, &context.app.identity, target, self.command_id, precondition)?;
+        let caller = context.access.caller().cloned();
         Ok((entity_type, Command { request: self.request, caller, ..command }))
     }
 }

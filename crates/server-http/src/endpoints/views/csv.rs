@@ -6,14 +6,12 @@
 use super::page::{Page, Results, too_many_queries};
 use super::query_syntax::FUNCTIONS;
 use super::render;
+use crate::context::Context;
 use crate::protocol::{EventStream, HttpResult, Problem, body, uncached, with_headers};
-use crate::state::{App, Shared};
-use crate::transport::Outgoing;
+use crate::state::App;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
-use hyper::http::request::Parts;
 use quokka_core::csv::{self, METADATA, OTHER};
 use quokka_core::json_text;
-use quokka_platform::access::Access;
 use quokka_views::collection::documents;
 use quokka_views::collection::paths::key_at;
 use quokka_views::definition::KEY;
@@ -23,7 +21,6 @@ use quokka_views::query::warning::Warning;
 use quokka_views::rows::merge::Document;
 use quokka_views::sink::query::{Field, GroupQuery};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 const MEDIA_TYPE: &str = "text/csv; charset=utf-8";
 /// The header with the warnings of the first page, and its maximum size.
@@ -36,17 +33,12 @@ const FIELDS_MAX: usize = 200;
 const PATH_MAX: usize = 200;
 
 /// A query with `Accept: text/csv`.
-pub(super) async fn export(
-    shared: &Arc<Shared>,
-    access: &Access,
-    page: Page,
-    parts: &Parts,
-) -> HttpResult {
+pub(super) async fn export(context: Context<'_>, page: Page) -> HttpResult {
+    let Context { app, shared, access, .. } = context;
     if !page.facets.is_empty() {
         return Err(Problem::invalid_query("facets", "CSV has no facets: group with by instead"));
     }
-    let app = &shared.app;
-    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    let turn = context.page_turn().await?;
     let left = page.limit.unwrap_or(usize::MAX);
     let mut export =
         Export { after: page.start(&app.identity)?, page, left, columns: None, warnings: None };

@@ -3,6 +3,7 @@
 use super::render::write_columns;
 use super::row_filter::RowFilter;
 use super::wait::{Wait, find_view};
+use crate::context::Context;
 use crate::protocol::{Code, HttpResult, Problem, body, request, uncached};
 use crate::state::App;
 use quokka_core::feed_token::TypesCut;
@@ -15,14 +16,9 @@ use quokka_views::sink::{Sink, SinkError};
 use std::sync::Arc;
 
 /// `GET /v1/views/{view}/{key}`.
-pub(super) async fn document(
-    app: &App,
-    access: &Access,
-    name: &str,
-    key: &str,
-    query: Option<&str>,
-) -> HttpResult {
-    let view = view_for_document(app, access, name, query).await?;
+pub(super) async fn document(context: Context<'_>, name: &str, key: &str) -> HttpResult {
+    let Context { app, access, .. } = context;
+    let view = view_for_document(app, access, name, context.query()).await?;
     // Read the position first, so that the row is at least as recent as the token.
     let reached = app.views.position(&view).await.map_err(Problem::sink)?;
     let Some(document) = find(&view, access, key).await? else {

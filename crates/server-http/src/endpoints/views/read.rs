@@ -4,60 +4,48 @@ use super::page::{self, Page, QueryText, how_to_query};
 use super::query_syntax::TOKEN;
 use super::wait::unknown_view;
 use super::{csv, document, subscribe};
+use crate::context::Context;
 use crate::endpoints::{documents, listing, unique};
 use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, body, request, uncached};
-use crate::state::Shared;
-use crate::transport::Outgoing;
 use hyper::Method;
 use hyper::http::request::Parts;
 use quokka_core::Json;
-use quokka_platform::access::{Access, Right};
+use quokka_platform::access::Right;
 use quokka_views::collection::documents::{type_of, view_of};
 use quokka_views::offload::offload;
-use std::sync::Arc;
 use tokio::time::Instant;
 
 /// `GET /v1/views/{view}` and `GET /v1/views/{view}/{key}`.
-pub(crate) async fn read_view(
-    shared: &Arc<Shared>,
-    access: &Access,
-    name: &str,
-    key: Option<&str>,
-    parts: &Parts,
-) -> HttpResult {
+pub(crate) async fn read_view(context: Context<'_>, name: &str, key: Option<&str>) -> HttpResult {
+    let Context { app, access, parts, .. } = context;
     // The view of a type is read with the permissions of the type, at its own route.
     if type_of(name).is_some() {
-        return Err(unknown_view(&shared.app, access, name));
+        return Err(unknown_view(app, access, name));
     }
-    let text = QueryText::of_url(parts.uri.query());
+    let text = QueryText::of_url(context.query());
     match (key, preferred(parts)) {
-        (None, media) => query(shared, access, (name, &text), media, parts).await,
-        (key, Media::Events) => subscribe::follow(shared, access, (name, key), &text, parts).await,
+        (None, media) => query(context, name, &text, media).await,
+        (key, Media::Events) => subscribe::follow(context, (name, key), &text).await,
         (Some(key), _) => {
             request::check_accept(&parts.headers, Media::Json)?;
-            document::document(&shared.app, access, name, key, parts.uri.query()).await
+            document::document(context, name, key).await
         }
     }
 }
 
 /// `GET /v1/entities/{type}`: the listing, a lookup by a unique value, or a query.
-pub(crate) async fn read_type(
-    shared: &Arc<Shared>,
-    access: &Access,
-    name: &str,
-    parts: &Parts,
-) -> HttpResult {
-    let app = &shared.app;
+pub(crate) async fn read_type(context: Context<'_>, name: &str) -> HttpResult {
+    let Context { app, parts, .. } = context;
     // An unknown type is reported before an invalid query.
     let (entity_type, constraints) = {
-        let types = app.types(access);
+        let types = context.types();
         let (entity_type, code) = types.find(name, Right::Read(name))?;
         (entity_type.clone(), code.description().functions.unique.clone())
     };
-    let pairs = request::pairs(parts.uri.query())?;
+    let pairs = request::pairs(context.query())?;
     if pairs.iter().any(|(name, _)| name.starts_with(unique::PREFIX)) {
         request::check_accept(&parts.headers, Media::Json)?;
-        return unique::look_up(app, access, &entity_type, &constraints, &pairs).await;
+        return unique::look_up(context, &entity_type, &constraints, &pairs).await;
     }
     let (view, media) = (view_of(name), preferred(parts));
     let unlisted = pairs.iter().find(|(name, _)| !listing::PARAMETERS.contains(&name.as_str()));
@@ -66,8 +54,8 @@ pub(crate) async fn read_type(
     };
     let is_query = unlisted.is_some() || media != Media::Json || pairs.iter().any(is_minimum);
     if is_query && app.views.has_code(view.as_str()) {
-        let text = QueryText::of_url(parts.uri.query());
-        return query(shared, access, (view.as_str(), &text), media, parts).await;
+        let text = QueryText::of_url(context.query());
+        return query(context, view.as_str(), &text, media).await;
     }
     let advice = how_to_query(name);
     if let Some((parameter, _)) = unlisted {
@@ -83,26 +71,20 @@ pub(crate) async fn read_type(
         Media::Json => problem,
         _ => Problem::new(Code::NotAcceptable, format!("{}; {advice}", problem.detail())),
     })?;
-    documents::list(shared, access, name, parts).await
+    documents::list(context, name).await
 }
 
 /// `POST /v1/find`.
-pub(crate) async fn find(
-    shared: &Arc<Shared>,
-    access: &Access,
-    parts: &Parts,
-    body: impl RequestBody,
-) -> HttpResult {
+pub(crate) async fn find(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let Context { app, shared, access, parts, .. } = context;
     let since = Instant::now();
-    request::parameters(parts.uri.query(), [])?;
-    request::check_content(&parts.headers, Media::Json)?;
-    let body = shared.read_body(body, shared.app.options.body_max).await?;
+    context.parameters([])?;
+    let body = context.read_body(body, Media::Json).await?;
     let json = offload(body.len(), || Json::canonical(&body)).await;
     let json = json.map_err(|error| Problem::malformed_json(&error))?;
     let run = || async {
-        let view = offload(json.len(), || page::view_in(&shared.app, access, &json)).await?;
-        query(shared, access, (&view, &QueryText::Body(json.clone())), preferred(parts), parts)
-            .await
+        let view = offload(json.len(), || page::view_in(app, access, &json)).await?;
+        query(context, &view, &QueryText::Body(json.clone()), preferred(parts)).await
     };
     shared.with_active_code(since, run).await
 }
@@ -117,24 +99,19 @@ fn preferred(parts: &Parts) -> Media {
     }
 }
 
-async fn query(
-    shared: &Arc<Shared>,
-    access: &Access,
-    (view, text): (&str, &QueryText),
-    media: Media,
-    parts: &Parts,
-) -> HttpResult {
+async fn query(context: Context<'_>, view: &str, text: &QueryText, media: Media) -> HttpResult {
+    let Context { app, access, parts, .. } = context;
     if media == Media::Events {
-        return subscribe::follow(shared, access, (view, None), text, parts).await;
+        return subscribe::follow(context, (view, None), text).await;
     }
     request::check_accept(&parts.headers, media)?;
-    let (view, parameters) = page::prepare(&shared.app, access, view, text).await?;
+    let (view, parameters) = page::prepare(app, access, view, text).await?;
     let page = Page::new(view, access, parameters)?;
     if media == Media::Csv {
-        return csv::export(shared, access, page, parts).await;
+        return csv::export(context, page).await;
     }
     // Wait for the connection's turn first, so that a client that is not reading holds no query
     // slot.
-    let turn = Outgoing::page_turn(parts, &shared.stop).await?;
-    Ok(turn.with(uncached(body::response(page.read(&shared.app).await?))))
+    let turn = context.page_turn().await?;
+    Ok(turn.with(uncached(body::response(page.read(app).await?))))
 }

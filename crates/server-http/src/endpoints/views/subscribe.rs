@@ -6,14 +6,14 @@
 use super::live_query::LiveQuery;
 use super::page::QueryText;
 use super::query_syntax;
+use crate::context::Context;
 use crate::protocol::{Body, EventStream, HEARTBEAT, HttpResult, Problem};
 use crate::state::{Account, Charge, Purpose, Shared};
-use crate::transport::{Client, Outgoing};
+use crate::transport::Client;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use hyper::Response;
-use hyper::http::request::Parts;
 use quokka_platform::access::Access;
 use std::any::Any;
 use std::future::ready;
@@ -22,20 +22,19 @@ use tokio::time::{Instant, sleep};
 
 /// A query, or a read of a row, with `Accept: text/event-stream`.
 pub(super) async fn follow(
-    shared: &Arc<Shared>,
-    access: &Access,
+    context: Context<'_>,
     (name, key): (&str, Option<&str>),
     query: &QueryText,
-    parts: &Parts,
 ) -> HttpResult {
+    let Context { shared, access, parts, .. } = context;
     let account = shared.quotas.account(access);
     let admission = Admission::new(shared, (access, &account), parts.uri.path(), query.as_str())?;
     let query = LiveQuery::of_view(shared, (access, &account), (name, key), query).await?;
-    let _turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    let _turn = context.page_turn().await?;
     // The client gets the error of a query when it reconnects.
     let events = results(shared, query, admission).await?;
     let events = events.filter_map(|event| ready(event.ok().map(|event| [Bytes::new(), event])));
-    Ok(respond(shared, access, parts, events, EndOfEvents::Truncates))
+    Ok(respond(context, events, EndOfEvents::Truncates))
 }
 
 /// What a subscription needs before its query is parsed.
@@ -112,14 +111,13 @@ pub(super) enum EndOfEvents {
 /// Sends events and heartbeats, until the client leaves, its access ends, or the node shuts down.
 /// An event has two parts, so that the second can be shared.
 pub(super) fn respond(
-    shared: &Shared,
-    access: &Access,
-    parts: &Parts,
+    context: Context<'_>,
     events: impl Stream<Item = [Bytes; 2]> + Send + 'static,
     end: EndOfEvents,
 ) -> Response<Body> {
+    let Context { app, shared, access, parts, .. } = context;
     let (stop, access, watch) = (shared.stop.clone(), access.clone(), Client::of(parts).watch());
-    EventStream::respond(stop.clone(), shared.app.options.idle_timeout, move |client| async move {
+    EventStream::respond(stop.clone(), app.options.idle_timeout, move |client| async move {
         let mut events = Box::pin(events);
         loop {
             let [head, rest] = tokio::select! {

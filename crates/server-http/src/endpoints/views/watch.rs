@@ -6,7 +6,8 @@ use super::live_query::LiveQuery;
 use super::page::{QueryText, queryable, view_in};
 use super::subscribe::{Admission, EndOfEvents, Results, respond, results};
 use super::wait::unknown_view;
-use crate::policy::{ClientAddress, Types};
+use crate::context::Context;
+use crate::policy::Types;
 use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, RequestId, request};
 use crate::routes::{Endpoint, Match};
 use crate::state::{Account, Shared};
@@ -14,7 +15,6 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
 use hyper::Method;
-use hyper::http::request::Parts;
 use quokka_core::Json;
 use quokka_platform::access::{Access, Right};
 use quokka_platform::task;
@@ -49,20 +49,13 @@ struct Request {
 
 /// Each event has the index of its query as its id. A query that fails ends with a problem, and
 /// does not affect the others.
-pub(crate) async fn watch(
-    shared: &Arc<Shared>,
-    access: &Access,
-    parts: &Parts,
-    body: impl RequestBody,
-    request_id: &RequestId,
-) -> HttpResult {
-    request::parameters(parts.uri.query(), [])?;
-    request::check_content(&parts.headers, Media::Json)?;
+pub(crate) async fn watch(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let Context { shared, access, request_id, .. } = context;
+    context.parameters([])?;
     // `Accept` is ignored, because `curl --json` and many libraries send `application/json`.
-    let body = shared.read_body(body, shared.app.options.body_max).await?;
+    let body = context.read_body(body, Media::Json).await?;
     let paths = offload(body.len(), || parse(&body)).await?;
-    // The request itself has already been counted as one.
-    shared.rates.take_content(access, ClientAddress::of(parts), paths.len() - 1)?;
+    context.count_items(paths.len())?;
     let request = Arc::new(Request {
         shared: shared.clone(),
         access: access.clone(),
@@ -78,7 +71,7 @@ pub(crate) async fn watch(
     });
     let connected = [Bytes::new(), Bytes::from_static(b": connected\n\n")];
     let events = stream::iter([connected]).chain(stream::select_all(each));
-    Ok(respond(shared, access, parts, events, EndOfEvents::Completes))
+    Ok(respond(context, events, EndOfEvents::Completes))
 }
 
 fn parse(body: &[u8]) -> Result<Vec<Wanted>, Problem> {
