@@ -6,6 +6,7 @@ use super::query_syntax;
 use super::query_syntax::Parameters;
 use super::row_filter::RowFilter;
 use super::wait::{find_view, naming};
+use crate::context::Context;
 use crate::endpoints::documents;
 use crate::protocol::{Code, Problem};
 use crate::state::{Account, Charge, Purpose, QueryResult, RequestCharge, Shared, Signature, Turn};
@@ -51,17 +52,29 @@ enum Notifications {
     Entity(EntityChanges),
 }
 
+/// A request that starts live queries.
+#[derive(Clone)]
+pub(super) struct Subscriber {
+    pub shared: Arc<Shared>,
+    pub access: Access,
+    pub account: Arc<Account>,
+}
+
+impl Subscriber {
+    pub(super) fn of(Context { shared, access, .. }: Context<'_>) -> Subscriber {
+        let account = shared.quotas.account(access);
+        Subscriber { shared: shared.clone(), access: access.clone(), account }
+    }
+}
+
 /// A query, a row or a document that has subscribers.
 pub(super) struct LiveQuery {
-    shared: Arc<Shared>,
-    /// The access of the first subscriber. All others may see the same rows.
-    access: Access,
+    /// The first subscriber, which is charged for the results. All others may see the same rows.
+    first: Subscriber,
     subject: Subject,
     pub signature: Signature,
     /// Held during each rerun.
     turn: Turn,
-    /// The request of the first subscriber, which is charged for the results.
-    account: Arc<Account>,
     /// For the caller's restriction, which is kept as a part of the query.
     _restriction: Option<Charge>,
 }
@@ -114,11 +127,11 @@ fn followed(view: Arc<LiveView>, access: &Access, parameters: Parameters) -> Res
 impl LiveQuery {
     /// Validates a query or the read of a row, and waits for its `min`.
     pub(super) async fn of_view(
-        shared: &Arc<Shared>,
-        (access, account): (&Access, &Arc<Account>),
+        subscriber: &Subscriber,
         (name, key): (&str, Option<&str>),
         query: &QueryText,
     ) -> Result<LiveQuery, Problem> {
+        let Subscriber { shared, access, account } = subscriber;
         let app = &shared.app;
         let (view, parameters) = if key.is_some() {
             (view_for_document(app, access, name, query.as_str()).await?, None)
@@ -149,24 +162,17 @@ impl LiveQuery {
             Some(key) => Subject::Row(view, key.to_owned()),
             None => Subject::Query(view, query.clone()),
         };
-        let (shared, access, account) = (shared.clone(), access.clone(), account.clone());
-        Ok(LiveQuery { shared, access, subject, signature, turn, account, _restriction })
+        Ok(LiveQuery { first: subscriber.clone(), subject, signature, turn, _restriction })
     }
 
     /// The caller must be allowed to read the entity.
-    pub(super) fn of_document(
-        shared: &Arc<Shared>,
-        (access, account): (&Access, &Arc<Account>),
-        entity: EntityKey,
-    ) -> LiveQuery {
+    pub(super) fn of_document(subscriber: &Subscriber, entity: EntityKey) -> LiveQuery {
         LiveQuery {
-            shared: shared.clone(),
-            access: access.clone(),
+            first: subscriber.clone(),
             signature: signature(entity.to_string()),
             subject: Subject::Document(entity),
             // No sink has this name.
-            turn: shared.subscriptions.turn("", Reads::Page),
-            account: account.clone(),
+            turn: subscriber.shared.subscriptions.turn("", Reads::Page),
             _restriction: None,
         }
     }
@@ -175,7 +181,7 @@ impl LiveQuery {
     /// slow clients that still hold it then may belong to other requests.
     pub(super) async fn run(&self, purpose: Purpose) -> Result<(Bytes, RequestCharge), Problem> {
         count_live_query_run();
-        let (app, mut charge) = (&self.shared.app, self.account.charge(purpose, 0)?);
+        let (app, mut charge) = (&self.first.shared.app, self.first.account.charge(purpose, 0)?);
         let mut text = match &self.subject {
             Subject::Query(view, query) => {
                 let page = self.page(view, query).await?;
@@ -193,7 +199,7 @@ impl LiveQuery {
                 page.render(&app.identity, results).await
             }
             Subject::Row(view, key) => {
-                let found = document::find(view, &self.access, key).await?;
+                let found = document::find(view, &self.first.access, key).await?;
                 document::row_response(view, key, found.as_ref(), None)
             }
             Subject::Document(entity) => documents::current(app, entity).await?,
@@ -207,19 +213,19 @@ impl LiveQuery {
     }
 
     async fn page(&self, view: &Arc<LiveView>, query: &QueryText) -> Result<Page, Problem> {
-        let parameters = page::parse(&self.shared.app, view, query).await?;
-        followed(view.clone(), &self.access, parameters)
+        let parameters = page::parse(&self.first.shared.app, view, query).await?;
+        followed(view.clone(), &self.first.access, parameters)
     }
 
     /// Switches to the current generation, and makes `notifications` report the changes from now
     /// on.
     async fn renew(&mut self, notifications: &mut Option<Notifications>) -> Result<(), Problem> {
-        let app = &self.shared.app;
+        let app = &self.first.shared.app;
         if let Subject::Query(view, _) | Subject::Row(view, _) = &mut self.subject {
             if let Some(entity_type) = type_of(view.name.as_str()) {
-                queryable(app, &self.access, entity_type)?;
+                queryable(app, &self.first.access, entity_type)?;
             }
-            let current = find_view(app, &self.access, view.name.as_str()).await?;
+            let current = find_view(app, &self.first.access, view.name.as_str()).await?;
             if !current.is_same_generation(view) {
                 *notifications = None;
             }

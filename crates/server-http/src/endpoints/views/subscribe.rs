@@ -3,18 +3,17 @@
 //! Each event holds the complete result. Order, limits, aggregates and permissions therefore work
 //! as in any query, a slow client skips outdated results, and a client needs no token to reconnect.
 
-use super::live_query::LiveQuery;
+use super::live_query::{LiveQuery, Subscriber};
 use super::page::QueryText;
 use super::query_syntax;
 use crate::context::Context;
 use crate::protocol::{Body, EventStream, HEARTBEAT, HttpResult, Problem};
-use crate::state::{Account, Charge, Purpose, Shared};
+use crate::state::{Charge, Purpose, Shared};
 use crate::transport::Client;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use hyper::Response;
-use quokka_platform::access::Access;
 use std::any::Any;
 use std::future::ready;
 use std::sync::Arc;
@@ -26,13 +25,12 @@ pub(super) async fn follow(
     (name, key): (&str, Option<&str>),
     query: &QueryText,
 ) -> HttpResult {
-    let Context { shared, access, parts, .. } = context;
-    let account = shared.quotas.account(access);
-    let admission = Admission::new(shared, (access, &account), parts.uri.path(), query.as_str())?;
-    let query = LiveQuery::of_view(shared, (access, &account), (name, key), query).await?;
+    let subscriber = Subscriber::of(context);
+    let admission = Admission::new(&subscriber, context.parts.uri.path(), query.as_str())?;
+    let query = LiveQuery::of_view(&subscriber, (name, key), query).await?;
     let _turn = context.page_turn().await?;
     // The client gets the error of a query when it reconnects.
-    let events = results(shared, query, admission).await?;
+    let events = results(context.shared, query, admission).await?;
     let events = events.filter_map(|event| ready(event.ok().map(|event| [Bytes::new(), event])));
     Ok(respond(context, events, EndOfEvents::Truncates))
 }
@@ -47,8 +45,7 @@ pub(super) struct Admission {
 
 impl Admission {
     pub(super) fn new(
-        shared: &Shared,
-        (access, account): (&Access, &Arc<Account>),
+        Subscriber { shared, access, account }: &Subscriber,
         path: &str,
         query: Option<&str>,
     ) -> Result<Admission, Problem> {

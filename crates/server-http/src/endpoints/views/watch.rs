@@ -2,7 +2,7 @@
 //!
 //! The server keeps nothing between requests. To change the queries, a client sends a new request.
 
-use super::live_query::LiveQuery;
+use super::live_query::{LiveQuery, Subscriber};
 use super::page::{QueryText, queryable, view_in};
 use super::subscribe::{Admission, EndOfEvents, Results, respond, results};
 use super::wait::unknown_view;
@@ -10,13 +10,12 @@ use crate::context::Context;
 use crate::policy::Types;
 use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, RequestId, request};
 use crate::routes::{Endpoint, Match};
-use crate::state::{Account, Shared};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
 use hyper::Method;
 use quokka_core::Json;
-use quokka_platform::access::{Access, Right};
+use quokka_platform::access::Right;
 use quokka_platform::task;
 use quokka_views::collection::documents::type_of;
 use quokka_views::collection::paths::{elements, members};
@@ -37,10 +36,8 @@ enum Wanted {
 
 /// What the queries of a request share.
 struct Request {
-    shared: Arc<Shared>,
-    access: Access,
+    subscriber: Subscriber,
     id: RequestId,
-    account: Arc<Account>,
     /// Held while a query gets its first result, whose size is unknown until it has been read.
     starting: Mutex<()>,
     /// When it arrived.
@@ -50,17 +47,14 @@ struct Request {
 /// Each event has the index of its query as its id. A query that fails ends with a problem, and
 /// does not affect the others.
 pub(crate) async fn watch(context: Context<'_>, body: impl RequestBody) -> HttpResult {
-    let Context { shared, access, request_id, .. } = context;
     context.parameters([])?;
     // `Accept` is ignored, because `curl --json` and many libraries send `application/json`.
     let body = context.read_body(body, Media::Json).await?;
     let paths = offload(body.len(), || parse(&body)).await?;
     context.count_items(paths.len())?;
     let request = Arc::new(Request {
-        shared: shared.clone(),
-        access: access.clone(),
-        id: request_id.clone(),
-        account: shared.quotas.account(access),
+        subscriber: Subscriber::of(context),
+        id: context.request_id.clone(),
         starting: Mutex::default(),
         since: Instant::now(),
     });
@@ -99,14 +93,13 @@ fn split_query(path: &str) -> (&str, Option<&str>) {
 
 impl Request {
     fn admit(&self, wanted: &Wanted) -> Result<Admission, Problem> {
+        let bytes_max = self.subscriber.shared.app.options.header_bytes_max;
         let (path, query) = match wanted {
-            Wanted::Path(path) if path.len() > self.shared.app.options.header_bytes_max => {
-                return Err(Problem::uri_too_long());
-            }
+            Wanted::Path(path) if path.len() > bytes_max => return Err(Problem::uri_too_long()),
             Wanted::Path(path) => split_query(path),
             Wanted::Find(body) => ("", Some(body.as_str())),
         };
-        Admission::new(&self.shared, (&self.access, &self.account), path, query)
+        Admission::new(&self.subscriber, path, query)
     }
 
     async fn events(
@@ -137,21 +130,22 @@ impl Request {
     }
 
     async fn start(&self, path: &Wanted, admission: Admission) -> Result<Results, Problem> {
-        let query = self.shared.with_active_code(self.since, || self.query(path)).await?;
+        let shared = &self.subscriber.shared;
+        let query = shared.with_active_code(self.since, || self.query(path)).await?;
         let _turn = self.starting.lock().await;
-        results(&self.shared, query, admission).await
+        results(shared, query, admission).await
     }
 
     /// Authorizes and validates a query as a request for it would.
     async fn query(&self, wanted: &Wanted) -> Result<LiveQuery, Problem> {
         use Endpoint::{ListEntities, QueryView, ReadEntity, ViewRow};
-        let (Request { shared, access, account, .. }, app) = (self, &self.shared.app);
-        let subscriber = (access, account);
+        let subscriber @ Subscriber { shared, access, .. } = &self.subscriber;
+        let app = &shared.app;
         let (path, query) = match wanted {
             Wanted::Path(path) => split_query(path),
             Wanted::Find(body) => {
                 let (view, text) = (view_in(app, access, body)?, QueryText::Body(body.clone()));
-                return LiveQuery::of_view(shared, subscriber, (&view, None), &text).await;
+                return LiveQuery::of_view(subscriber, (&view, None), &text).await;
             }
         };
         let text = &QueryText::of_url(query);
@@ -173,16 +167,16 @@ impl Request {
                 request::parameters(query, ["min"])?;
                 let find = |types: &Types<'_>| types.entity(name, id, Right::Read(name));
                 let entity = shared.resolve(access, self.since, find).await?;
-                Ok(LiveQuery::of_document(shared, subscriber, entity))
+                Ok(LiveQuery::of_document(subscriber, entity))
             }
             ListEntities => {
                 let view = queryable(app, access, name)?;
-                LiveQuery::of_view(shared, subscriber, (view.as_str(), None), text).await
+                LiveQuery::of_view(subscriber, (view.as_str(), None), text).await
             }
             _ if type_of(name).is_some() => Err(unknown_view(app, access, name)),
             endpoint => {
                 let key = (endpoint == ViewRow).then_some(id);
-                LiveQuery::of_view(shared, subscriber, (name, key), text).await
+                LiveQuery::of_view(subscriber, (name, key), text).await
             }
         }
     }
