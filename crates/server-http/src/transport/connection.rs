@@ -32,7 +32,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use quokka_platform::tls::{Acceptor, Shown, Stream};
+use quokka_platform::tls::{Shown, Stream};
 use requests::Requests;
 use socket::Socket;
 use std::pin::pin;
@@ -63,26 +63,13 @@ pub(crate) fn stop_linger(grace: Duration) -> Duration {
     STOP_LINGER.min(grace / 4)
 }
 
-/// The limits of each connection.
-#[derive(Debug, Clone, Copy)]
-struct Limits {
-    header_timeout: Duration,
-    header_bytes_max: usize,
-    idle_timeout: Duration,
-    stop_linger: Duration,
-}
-
 /// What the connections of one listener have in common.
 pub(super) struct Connections<S> {
+    pub options: Options,
     builder: Builder<TokioExecutor>,
-    limits: Limits,
     unread: Arc<Unread>,
     service: S,
     stop: CancellationToken,
-    /// Whether requests need the client's IP address.
-    needs_addresses: bool,
-    /// `None` for plain HTTP.
-    tls: Option<Acceptor>,
 }
 
 impl<S, F> Connections<S>
@@ -92,52 +79,33 @@ where
 {
     /// Passes requests to `service`. `stop` is cancelled when shutdown begins.
     pub(super) fn new(options: &Options, service: S, stop: CancellationToken) -> Connections<S> {
-        let limits = Limits {
-            header_timeout: options.header_timeout,
-            header_bytes_max: options.header_bytes_max,
-            idle_timeout: options.idle_timeout,
-            stop_linger: stop_linger(options.grace),
-        };
         let (builder, unread) = (builder(options), Unread::new(options.unread_max));
-        Connections {
-            builder,
-            limits,
-            unread,
-            service,
-            stop,
-            needs_addresses: options.caller_rate.is_some(),
-            tls: options.tls.clone(),
-        }
-    }
-
-    /// Whether clients must use TLS.
-    pub(super) fn are_tls(&self) -> bool {
-        self.tls.is_some()
+        Connections { options: options.clone(), builder, unread, service, stop }
     }
 
     /// Serves one connection until it closes.
     pub(super) async fn serve(&self, stream: TcpStream) {
-        let address = stream.peer_addr().ok().filter(|_| self.needs_addresses);
-        let (stream, shown) = match &self.tls {
+        let options = &self.options;
+        // Only the rate limit needs the client's IP address.
+        let address = stream.peer_addr().ok().filter(|_| options.caller_rate.is_some());
+        let (stream, shown) = match &options.tls {
             None => (Stream::Plain(stream), Shown::default()),
             // Boxed, so that the handshake does not enlarge the futures of plain connections.
-            Some(tls) => {
-                match Box::pin(handshake::begin(tls, stream, self.limits, &self.stop)).await {
-                    Some(begun) => begun,
-                    None => return,
-                }
-            }
+            Some(tls) => match Box::pin(handshake::begin(tls, stream, options, &self.stop)).await {
+                Some(begun) => begun,
+                None => return,
+            },
         };
         let (activity, client) = (Arc::new(Activity::new()), Client::default());
         let requests = Requests {
             service: &self.service,
-            header_bytes_max: self.limits.header_bytes_max,
+            header_bytes_max: options.header_bytes_max,
             stop: &self.stop,
             activity: &activity,
             client: &client,
             shown,
             client_address: address.map(|address| ClientAddress(address.ip())),
-            outgoing: Outgoing::new(self.unread.clone(), self.limits.idle_timeout / 2, {
+            outgoing: Outgoing::new(self.unread.clone(), options.idle_timeout / 2, {
                 let activity = activity.clone();
                 move || activity.note_progress()
             }),
@@ -146,7 +114,7 @@ where
         let socket = TokioIo::new(Socket::new(stream, &activity, &client));
         let service = service_fn(|request| requests.respond(request));
         let mut connection = pin!(self.builder.serve_connection(socket, service));
-        let mut timeouts = Timeouts::new(&activity, self.limits, &self.stop);
+        let mut timeouts = Timeouts::new(&activity, options, &self.stop);
         std::future::poll_fn(|cx| {
             loop {
                 if let Poll::Ready(ended) = connection.as_mut().poll(cx) {

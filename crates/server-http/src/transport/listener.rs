@@ -45,7 +45,6 @@ pub(crate) async fn serve<S, F>(
 {
     let server = Server {
         connections: Arc::new(Connections::new(options, service, stop.clone())),
-        connections_max: options.connections_max,
         cut: CancellationToken::new(),
         tasks: TaskTracker::new(),
         open: Arc::default(),
@@ -67,7 +66,6 @@ pub(crate) async fn serve<S, F>(
 
 struct Server<S> {
     connections: Arc<Connections<S>>,
-    connections_max: usize,
     /// Cancelled at the end of the grace period.
     cut: CancellationToken,
     tasks: TaskTracker,
@@ -115,7 +113,7 @@ where
 
     /// Serves a connection, or turns it away if the limit is reached.
     fn take(&self, stream: TcpStream) {
-        if self.open.load(Ordering::Relaxed) >= self.connections_max {
+        if self.open.load(Ordering::Relaxed) >= self.connections.options.connections_max {
             return self.refuse(stream);
         }
         // Responses are written whole, so Nagle's algorithm would only delay them.
@@ -129,10 +127,10 @@ where
     }
 
     fn refuse(&self, stream: TcpStream) {
-        let connections_max = self.connections_max;
+        let connections_max = self.connections.options.connections_max;
         tracing::warn!(connections_max, throttled = Empty, "too many connections, refusing more");
         // A response would cost a handshake, and clients retry when they get none.
-        if self.connections.are_tls() {
+        if self.connections.options.tls.is_some() {
             return;
         }
         if let Ok(permit) = self.refused.clone().try_acquire_owned() {

@@ -4,7 +4,8 @@
 //! the connection. Scanners and clients that distrust the certificate are common, so failures are
 //! logged at level debug.
 
-use super::{LINGER, Limits};
+use super::{LINGER, stop_linger};
+use crate::options::Options;
 use crate::protocol::problem;
 use quokka_platform::tls::{Acceptor, Shown, Stream};
 use std::io;
@@ -20,15 +21,15 @@ const HANDSHAKE: u8 = 22;
 pub(super) async fn begin(
     tls: &Acceptor,
     stream: TcpStream,
-    limits: Limits,
+    options: &Options,
     stop: &CancellationToken,
 ) -> Option<(Stream, Shown)> {
     let stopped = async {
         stop.cancelled().await;
-        sleep(limits.stop_linger).await;
+        sleep(stop_linger(options.grace)).await;
     };
     let begun = tokio::select! {
-        begun = timeout(limits.header_timeout, greet(tls, stream)) => begun,
+        begun = timeout(options.header_timeout, greet(tls, stream)) => begun,
         () = stopped => return None,
     };
     match begun.unwrap_or_else(|late| Err(late.into())) {

@@ -4,7 +4,8 @@
 //! the time before the HTTP version is detected.
 
 use super::activity::{Activity, Refusal};
-use super::{LINGER, Limits};
+use super::{LINGER, stop_linger};
+use crate::options::Options;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -34,7 +35,7 @@ enum Ending {
 /// The deadlines of one connection.
 pub(super) struct Timeouts<'a> {
     activity: &'a Activity,
-    limits: Limits,
+    options: &'a Options,
     stop: &'a CancellationToken,
     stopped: Pin<Box<WaitForCancellationFuture<'a>>>,
     alarm: Pin<Box<Sleep>>,
@@ -47,15 +48,15 @@ impl<'a> Timeouts<'a> {
     /// Starts the timers of a new connection. `stop` is cancelled when shutdown begins.
     pub(super) fn new(
         activity: &'a Activity,
-        limits: Limits,
+        options: &'a Options,
         stop: &'a CancellationToken,
     ) -> Timeouts<'a> {
         Timeouts {
             activity,
-            limits,
+            options,
             stop,
             stopped: Box::pin(stop.cancelled()),
-            alarm: Box::pin(sleep_until(activity.last_progress() + limits.idle_timeout)),
+            alarm: Box::pin(sleep_until(activity.last_progress() + options.idle_timeout)),
             ending: Ending::No,
             was_needed: false,
         }
@@ -65,7 +66,11 @@ impl<'a> Timeouts<'a> {
     /// moved the deadline.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Act> {
         if matches!(self.ending, Ending::No) && self.stopped.as_mut().poll(cx).is_ready() {
-            let time = if self.activity.is_h2() { Duration::ZERO } else { self.limits.stop_linger };
+            let time = if self.activity.is_h2() {
+                Duration::ZERO
+            } else {
+                stop_linger(self.options.grace)
+            };
             self.ending = Ending::Soon(Instant::now() + time);
         }
         loop {
@@ -97,11 +102,11 @@ impl<'a> Timeouts<'a> {
             Ending::Closing(time) => (time, Act::Cut),
             // Requests have their own limits, so this only schedules the next check.
             Ending::No if self.activity.is_busy() => {
-                (Instant::now() + self.limits.idle_timeout, Act::Close)
+                (Instant::now() + self.options.idle_timeout, Act::Close)
             }
             Ending::No => match self.activity.head_begun() {
-                Some(begun) => (begun + self.limits.header_timeout, Act::Refuse(Refusal::Late)),
-                None => (self.activity.last_progress() + self.limits.idle_timeout, Act::Close),
+                Some(begun) => (begun + self.options.header_timeout, Act::Refuse(Refusal::Late)),
+                None => (self.activity.last_progress() + self.options.idle_timeout, Act::Close),
             },
         }
     }
