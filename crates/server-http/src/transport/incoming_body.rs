@@ -25,17 +25,9 @@ pub(crate) struct IncomingBody {
 }
 
 impl IncomingBody {
-    /// Wraps a body. The returned flag is set if the body is dropped before its end.
-    pub(crate) fn new(body: Incoming, version: Version) -> (IncomingBody, Arc<AtomicBool>) {
-        let was_left = Arc::new(AtomicBool::new(false));
-        (
-            IncomingBody {
-                body: Some(body),
-                is_h2: version == Version::HTTP_2,
-                was_left: was_left.clone(),
-            },
-            was_left,
-        )
+    /// Wraps a body. `was_left` is set if the body is dropped before its end.
+    pub(crate) fn new(body: Incoming, version: Version, was_left: Arc<AtomicBool>) -> IncomingBody {
+        IncomingBody { body: Some(body), is_h2: version == Version::HTTP_2, was_left }
     }
 }
 

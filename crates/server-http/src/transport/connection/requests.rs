@@ -51,8 +51,10 @@ where
     ) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send + 'static + use<S, F> {
         let mut in_flight = InFlight::new(self.activity);
         let kind = ResponseKind::of(request.method(), request.uri().path());
-        let is_http1 = request.version() <= Version::HTTP_11;
-        let (request, was_left) = self.equip(request, kind);
+        let (version, was_left) = (request.version(), Arc::new(AtomicBool::new(false)));
+        let is_http1 = version <= Version::HTTP_11;
+        let mut request = request.map(|body| IncomingBody::new(body, version, was_left.clone()));
+        self.equip(&mut request, kind);
         let responding = match self.check(&request) {
             // Boxed, because the future is kilobytes large and would be copied at each move.
             Ok(()) => Ok(Box::pin((self.service)(request))),
@@ -76,20 +78,11 @@ where
         }
     }
 
-    /// Adds the connection's state to the request. The returned flag is set later if the body is
-    /// dropped before its end.
-    fn equip(
-        &self,
-        request: Request<Incoming>,
-        kind: ResponseKind,
-    ) -> (Request<IncomingBody>, Arc<AtomicBool>) {
-        let version = request.version();
+    /// Adds the connection's state to the request.
+    fn equip(&self, request: &mut Request<IncomingBody>, kind: ResponseKind) {
         // A dry run of a deploy ends when its client leaves.
         let is_admin = request.uri().path().starts_with("/v1/admin/");
-        let (head, body) = request.into_parts();
-        let (body, was_left) = IncomingBody::new(body, version);
-        let mut request = Request::from_parts(head, body);
-        self.turns.take(&mut request);
+        self.turns.take(request);
         if let Some(names) = &self.shown.names {
             request.extensions_mut().insert(ClientCertificate { names: names.clone() });
         }
@@ -102,10 +95,9 @@ where
         if kind == ResponseKind::Read {
             request.extensions_mut().insert(self.outgoing.clone());
         }
-        if version <= Version::HTTP_11 && (kind == ResponseKind::Read || is_admin) {
+        if request.version() <= Version::HTTP_11 && (kind == ResponseKind::Read || is_admin) {
             request.extensions_mut().insert(self.client.clone());
         }
-        (request, was_left)
     }
 
     fn check(&self, request: &Request<IncomingBody>) -> Result<(), Problem> {
