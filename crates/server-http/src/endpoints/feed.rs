@@ -332,39 +332,24 @@ async fn read_for_stream(follower: &mut Follower) -> Result<Page, FeedError> {
     follower.next(STREAM_READ, STREAM_READ_BYTES, Tokens::Each).await
 }
 
-/// Why a stream ends.
-enum Ended {
-    /// The client disconnected, timed out, or lost access.
-    Gone,
-    Failed(FeedError),
-}
-
-impl From<Gone> for Ended {
-    fn from(_: Gone) -> Ended {
-        Ended::Gone
-    }
-}
-
 impl Stream {
     fn begin(self, follower: Follower, start: Start, request_id: RequestId) -> Response<Body> {
         let (stop, idle_timeout) = (self.shared.stop.clone(), self.shared.app.options.idle_timeout);
         EventStream::respond(stop, idle_timeout, |client| async move {
-            match self.send_all(follower, start, &client).await {
-                Ok(()) => client.end().await,
-                Err(Ended::Gone) => {}
-                Err(Ended::Failed(error)) => {
-                    tracing::warn!(%error, request_id = request_id.as_str(), "feed stream failed")
-                }
+            if self.send_all(follower, start, &client, &request_id).await.is_ok() {
+                client.end().await;
             }
         })
     }
 
+    /// Fails if the client disconnects or times out, or if the feed cannot be read.
     async fn send_all(
         &self,
         mut follower: Follower,
         mut start: Start,
         client: &EventStream,
-    ) -> Result<(), Ended> {
+        request_id: &RequestId,
+    ) -> Result<(), Gone> {
         let Stream { shared, access, watch, .. } = self;
         // Confirm the connection and the starting position immediately.
         let mut sent_token = start.token;
@@ -378,7 +363,10 @@ impl Stream {
             }
             let page = match start.page.take() {
                 Some(page) => page,
-                None => read_for_stream(&mut follower).await.map_err(Ended::Failed)?,
+                None => read_for_stream(&mut follower).await.map_err(|error| {
+                    tracing::warn!(%error, request_id = request_id.as_str(), "feed stream failed");
+                    Gone
+                })?,
             };
             for Delivered { entry, token } in &page.events {
                 out.push_str("id: ");
