@@ -15,7 +15,6 @@ use crate::protocol::{
 };
 use crate::state::{CallerSlot, Shared};
 use crate::transport::{Client, Watch};
-use humantime_serde::re::humantime::parse_duration;
 use hyper::header::HeaderName;
 use hyper::{Method, Response};
 use quokka_core::ids::ENTITY_ID_LIMIT;
@@ -174,16 +173,9 @@ fn query(types: &Types<'_>, access: &Access, text: Option<&str>) -> Result<Query
         let detail = "timeout cannot be used with order=desc";
         return Err(Problem::invalid_query("timeout", detail));
     }
-    let timeout = match timeout.as_deref().map(parse_duration) {
-        None => Duration::ZERO,
-        Some(Ok(time)) if time <= TIMEOUT_MAX => time,
-        Some(_) => {
-            return Err(Problem::invalid_query(
-                "timeout",
-                "timeout must be a duration from 0s to 5m, such as 30s",
-            ));
-        }
-    };
+    let timeout = timeout.map_or(Some(Duration::ZERO), |it| request::duration(&it, TIMEOUT_MAX));
+    let form = "timeout must be a duration from 0s to 5m, such as 30s";
+    let timeout = timeout.ok_or_else(|| Problem::invalid_query("timeout", form))?;
     Ok(Query {
         scope,
         since,

@@ -1,6 +1,7 @@
 //! Parses and validates request headers and query strings. All functions are pure.
 
 use super::problem::{Code, Problem};
+use humantime_serde::re::humantime::parse_duration;
 use hyper::Uri;
 use hyper::header::{
     ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH,
@@ -10,6 +11,7 @@ use mediatype::{MediaTypeList, ReadParams, names};
 use percent_encoding::percent_decode_str;
 use quokka_core::{CommandId, IdError, Precondition, Version};
 use std::borrow::Cow;
+use std::time::Duration;
 
 /// The header that carries command ids.
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -376,6 +378,11 @@ pub(crate) fn pairs(query: Option<&str>) -> Result<Vec<(String, String)>, Proble
 pub(crate) fn flag(name: &str, value: Option<&str>) -> Result<bool, Problem> {
     let invalid = |_| Problem::invalid_query(name, format!("{name} must be true or false"));
     value.map_or(Ok(false), |text| text.parse::<bool>().map_err(invalid))
+}
+
+/// Parses a duration of at most `max`.
+pub(crate) fn duration(text: &str, max: Duration) -> Option<Duration> {
+    parse_duration(text).ok().filter(|time| *time <= max)
 }
 
 /// Parses `limit`: 1 to 1000, and 100 by default.

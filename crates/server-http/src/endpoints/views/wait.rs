@@ -1,9 +1,8 @@
 //! Looks up a view, and waits until it has caught up with a token.
 
 use crate::endpoints::min_token;
-use crate::protocol::{Code, Problem};
+use crate::protocol::{Code, Problem, request};
 use crate::state::App;
-use humantime_serde::re::humantime::parse_duration;
 use quokka_core::feed_token::Cut;
 use quokka_platform::access::{Access, Reach, Right};
 use quokka_views::collection::documents::type_of;
@@ -60,17 +59,9 @@ pub(super) struct Wait {
 
 impl Wait {
     pub(super) fn new(token: Option<String>, time: Option<&str>) -> Result<Wait, Problem> {
-        let time = match time.map(parse_duration) {
-            None => WAIT,
-            Some(Ok(time)) if time <= WAIT_MAX => time,
-            Some(_) => {
-                return Err(Problem::invalid_query(
-                    "wait",
-                    "wait must be a duration from 0s to 1m, such as 2s",
-                ));
-            }
-        };
-        Ok(Wait { token, time })
+        let time = time.map_or(Some(WAIT), |it| request::duration(it, WAIT_MAX));
+        let form = "wait must be a duration from 0s to 1m, such as 2s";
+        Ok(Wait { token, time: time.ok_or_else(|| Problem::invalid_query("wait", form))? })
     }
 
     /// Waits until the view has caught up with the token, and returns its live generation.
