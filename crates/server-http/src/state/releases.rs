@@ -110,13 +110,6 @@ pub enum Check {
     Tasks,
 }
 
-impl Check {
-    /// The name in requests and on the command line.
-    pub fn name(self) -> &'static str {
-        Override::from(self).name()
-    }
-}
-
 /// The result of a deploy, a rollback or `releases off`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Deployed {
@@ -241,12 +234,7 @@ pub trait ReleaseService: Send + Sync {
         &self,
         request: ReleaseRequest,
         caller: Option<&str>,
-    ) -> Result<Deployed, ReloadError> {
-        let known = |allowed: Override| {
-            [Check::Callers, Check::Tasks].into_iter().find(|check| allowed == (*check).into())
-        };
-        self.deploy(request.convert(known), caller).await
-    }
+    ) -> Result<Deployed, ReloadError>;
 
     /// Returns all nodes to their files. It fails like `deploy`.
     async fn turn_off(&self, dry_run: bool) -> Result<Deployed, ReloadError>;
