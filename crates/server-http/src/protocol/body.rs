@@ -23,21 +23,10 @@ pub struct Body {
 enum Content {
     /// Taken when sent.
     Full(Bytes),
-    InParts(InParts),
-    Streamed(Streamed),
-}
-
-/// A complete body that is sent in parts, to track how much the client has read.
-struct InParts {
-    rest: Bytes,
-    bytes_max: usize,
-    part: Box<dyn FnMut(Bytes) -> Bytes + Send + Sync>,
-}
-
-/// A body that a task produces. Dropping it, as a disconnect does, aborts the task.
-struct Streamed {
-    chunks: mpsc::Receiver<Chunk>,
-    _task: AbortOnDropHandle<()>,
+    /// A complete body that is sent in parts, to track how much the client has read.
+    InParts { rest: Bytes, bytes_max: usize, part: Box<dyn FnMut(Bytes) -> Bytes + Send + Sync> },
+    /// A body that a task produces. Dropping it, as a disconnect does, aborts the task.
+    Streamed { chunks: mpsc::Receiver<Chunk>, _task: AbortOnDropHandle<()> },
 }
 
 /// What the task sends.
@@ -62,7 +51,7 @@ impl Body {
 
     /// Keeps `guard` until a streamed body has been sent. A complete body drops it immediately.
     pub fn hold(&mut self, guard: impl Send + Sync + 'static) {
-        if let Content::Streamed(_) = self.content {
+        if let Content::Streamed { .. } = self.content {
             self.guard = Some(Box::new(guard));
         }
     }
@@ -74,11 +63,8 @@ impl Body {
         part: impl FnMut(Bytes) -> Bytes + Send + Sync + 'static,
     ) -> Body {
         if let Content::Full(bytes) = &mut self.content {
-            self.content = Content::InParts(InParts {
-                rest: std::mem::take(bytes),
-                bytes_max,
-                part: Box::new(part),
-            });
+            let rest = std::mem::take(bytes);
+            self.content = Content::InParts { rest, bytes_max, part: Box::new(part) };
         }
         self
     }
@@ -86,9 +72,8 @@ impl Body {
     /// The length of a complete body, or `None` if it is streamed.
     pub fn len(&self) -> Option<usize> {
         match &self.content {
-            Content::Full(bytes) => Some(bytes.len()),
-            Content::InParts(parts) => Some(parts.rest.len()),
-            Content::Streamed(_) => None,
+            Content::Full(bytes) | Content::InParts { rest: bytes, .. } => Some(bytes.len()),
+            Content::Streamed { .. } => None,
         }
     }
 
@@ -96,9 +81,8 @@ impl Body {
     #[cfg(test)]
     pub fn bytes(&self) -> &[u8] {
         match &self.content {
-            Content::Full(bytes) => bytes,
-            Content::InParts(parts) => &parts.rest,
-            Content::Streamed(_) => &[],
+            Content::Full(bytes) | Content::InParts { rest: bytes, .. } => bytes,
+            Content::Streamed { .. } => &[],
         }
     }
 }
@@ -123,7 +107,7 @@ pub(crate) fn streamed(
     chunks: mpsc::Receiver<Chunk>,
     task: tokio::task::JoinHandle<()>,
 ) -> Response<Body> {
-    let content = Content::Streamed(Streamed { chunks, _task: AbortOnDropHandle::new(task) });
+    let content = Content::Streamed { chunks, _task: AbortOnDropHandle::new(task) };
     let response = Response::new(Body { content, guard: None });
     with_headers(response, [(CONTENT_TYPE, content_type), (ACCEL_BUFFERING, "no")])
 }
@@ -162,13 +146,13 @@ impl hyper::body::Body for Body {
         match &mut self.content {
             Content::Full(bytes) if bytes.is_empty() => Poll::Ready(None),
             Content::Full(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            Content::InParts(InParts { rest, .. }) if rest.is_empty() => Poll::Ready(None),
-            Content::InParts(InParts { rest, bytes_max, part }) => {
+            Content::InParts { rest, .. } if rest.is_empty() => Poll::Ready(None),
+            Content::InParts { rest, bytes_max, part } => {
                 let next = rest.split_to(rest.len().min(*bytes_max));
                 Poll::Ready(Some(Ok(Frame::data(part(next)))))
             }
-            Content::Streamed(made) => {
-                let end = match ready!(made.chunks.poll_recv(cx)) {
+            Content::Streamed { chunks, .. } => {
+                let end = match ready!(chunks.poll_recv(cx)) {
                     Some(Chunk::Data(bytes)) => return Poll::Ready(Some(Ok(Frame::data(bytes)))),
                     Some(Chunk::End) => None,
                     None => Some(Err(Truncated)),
