@@ -7,16 +7,15 @@
 //! event, and the client resumes from the last id it received.
 
 use super::reads;
+use crate::context::Context;
 use crate::policy::{LongIds, Types};
 use crate::protocol::{
     Body, CHUNK_BYTES, EventStream, Gone, HEARTBEAT, HttpResult, Media, Problem, RequestBody,
     RequestId, body, request, uncached,
 };
 use crate::state::{CallerSlot, Shared};
-use crate::transport::{Client, Outgoing, Watch};
-use humantime_serde::re::humantime::parse_duration;
+use crate::transport::{Client, Watch};
 use hyper::header::HeaderName;
-use hyper::http::request::Parts;
 use hyper::{Method, Response};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_core::json::write_string;
@@ -59,21 +58,15 @@ struct Query {
 }
 
 /// `GET /v1/feed`, and `POST` with parameters in a form, because a token can be too long for a URL.
-pub(crate) async fn run(
-    shared: &Arc<Shared>,
-    access: &Access,
-    parts: &Parts,
-    body: impl RequestBody,
-    request_id: &RequestId,
-) -> HttpResult {
-    let (feed, since) = (&shared.app.feed, Instant::now());
-    let mut text = parts.uri.query().unwrap_or_default().to_owned();
+pub(crate) async fn run(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let Context { app, shared, access, parts, request_id } = context;
+    let (feed, since) = (&app.feed, Instant::now());
+    let mut text = context.query().unwrap_or_default().to_owned();
     if parts.method == Method::POST {
-        request::check_content(&parts.headers, Media::Form)?;
-        let form = shared.read_body(body, shared.app.options.body_max).await?;
+        let form = context.read_body(body, Media::Form).await?;
         text = format!("{text}&{}", String::from_utf8_lossy(form.trim_ascii()));
     }
-    let parse = || query(&shared.app.types(access).with(LongIds::Any), access, Some(&text));
+    let parse = || query(&context.types().with(LongIds::Any), access, Some(&text));
     let mut query = shared.with_active_code(since, || offload(text.len(), parse)).await?;
     drop(text);
     if let Some(own) = only_entity(access, &query.scope) {
@@ -92,7 +85,7 @@ pub(crate) async fn run(
         if let Some(last) = parts.headers.get(LAST_EVENT_ID).filter(|last| !last.is_empty()) {
             query.since = Since::Token(last.to_str().unwrap_or_default().to_owned());
         }
-        let catalog = shared.app.partitions.log().catalog();
+        let catalog = app.partitions.log().catalog();
         let has_dropped = query.scope.types().iter().any(|it| catalog.has_dropped(it));
         let mut follower = feed
             .follow(query.scope, &query.since, selection, Freshness::Cached)
@@ -108,9 +101,9 @@ pub(crate) async fn run(
     }
     request::check_accept(&parts.headers, Media::Json)?;
     match query.order {
-        Order::Ascending => page(shared, access, query, selection, parts, &watch).await,
+        Order::Ascending => page(context, query, selection, &watch).await,
         Order::Descending => {
-            let turn = Outgoing::page_turn(parts, &shared.stop).await?;
+            let turn = context.page_turn().await?;
             page_back(feed, query, selection).await.map(|response| turn.with(response))
         }
     }
@@ -180,16 +173,9 @@ fn query(types: &Types<'_>, access: &Access, text: Option<&str>) -> Result<Query
         let detail = "timeout cannot be used with order=desc";
         return Err(Problem::invalid_query("timeout", detail));
     }
-    let timeout = match timeout.as_deref().map(parse_duration) {
-        None => Duration::ZERO,
-        Some(Ok(time)) if time <= TIMEOUT_MAX => time,
-        Some(_) => {
-            return Err(Problem::invalid_query(
-                "timeout",
-                "timeout must be a duration from 0s to 5m, such as 30s",
-            ));
-        }
-    };
+    let timeout = timeout.map_or(Some(Duration::ZERO), |it| request::duration(&it, TIMEOUT_MAX));
+    let form = "timeout must be a duration from 0s to 5m, such as 30s";
+    let timeout = timeout.ok_or_else(|| Problem::invalid_query("timeout", form))?;
     Ok(Query {
         scope,
         since,
@@ -219,16 +205,15 @@ fn entity_types(types: &Types<'_>, names: &str) -> Result<Vec<EntityType>, Probl
 
 /// Returns a page in ascending order, waiting up to the timeout if there are no events yet.
 async fn page(
-    shared: &Shared,
-    access: &Access,
+    context: Context<'_>,
     query: Query,
     selection: Selection,
-    parts: &Parts,
     watch: &Watch,
 ) -> HttpResult {
+    let Context { app, shared, access, .. } = context;
     let deadline = Instant::now() + query.timeout;
     let fresh = if query.timeout.is_zero() { Freshness::Now } else { Freshness::Cached };
-    let feed = &shared.app.feed;
+    let feed = &app.feed;
     let mut follower = feed
         .follow(query.scope, &query.since, selection, fresh)
         .await
@@ -241,7 +226,7 @@ async fn page(
         if access.has_ended() {
             return Err(Problem::unauthenticated(Reason::Ended));
         }
-        turn = Outgoing::page_turn(parts, &shared.stop).await?;
+        turn = context.page_turn().await?;
         let page =
             match follower.next(query.limit - events.len(), PAGE_BYTES - bytes, Tokens::None).await
             {
@@ -339,39 +324,24 @@ async fn read_for_stream(follower: &mut Follower) -> Result<Page, FeedError> {
     follower.next(STREAM_READ, STREAM_READ_BYTES, Tokens::Each).await
 }
 
-/// Why a stream ends.
-enum Ended {
-    /// The client disconnected, timed out, or lost access.
-    Gone,
-    Failed(FeedError),
-}
-
-impl From<Gone> for Ended {
-    fn from(_: Gone) -> Ended {
-        Ended::Gone
-    }
-}
-
 impl Stream {
     fn begin(self, follower: Follower, start: Start, request_id: RequestId) -> Response<Body> {
         let (stop, idle_timeout) = (self.shared.stop.clone(), self.shared.app.options.idle_timeout);
         EventStream::respond(stop, idle_timeout, |client| async move {
-            match self.send_all(follower, start, &client).await {
-                Ok(()) => client.end().await,
-                Err(Ended::Gone) => {}
-                Err(Ended::Failed(error)) => {
-                    tracing::warn!(%error, request_id = request_id.as_str(), "feed stream failed")
-                }
+            if self.send_all(follower, start, &client, &request_id).await.is_ok() {
+                client.end().await;
             }
         })
     }
 
+    /// Fails if the client disconnects or times out, or if the feed cannot be read.
     async fn send_all(
         &self,
         mut follower: Follower,
         mut start: Start,
         client: &EventStream,
-    ) -> Result<(), Ended> {
+        request_id: &RequestId,
+    ) -> Result<(), Gone> {
         let Stream { shared, access, watch, .. } = self;
         // Confirm the connection and the starting position immediately.
         let mut sent_token = start.token;
@@ -385,7 +355,10 @@ impl Stream {
             }
             let page = match start.page.take() {
                 Some(page) => page,
-                None => read_for_stream(&mut follower).await.map_err(Ended::Failed)?,
+                None => read_for_stream(&mut follower).await.map_err(|error| {
+                    tracing::warn!(%error, request_id = request_id.as_str(), "feed stream failed");
+                    Gone
+                })?,
             };
             for Delivered { entry, token } in &page.events {
                 out.push_str("id: ");

@@ -3,18 +3,17 @@
 //! Each event holds the complete result. Order, limits, aggregates and permissions therefore work
 //! as in any query, a slow client skips outdated results, and a client needs no token to reconnect.
 
-use super::live_query::LiveQuery;
+use super::live_query::{LiveQuery, Subscriber};
 use super::page::QueryText;
 use super::query_syntax;
+use crate::context::Context;
 use crate::protocol::{Body, EventStream, HEARTBEAT, HttpResult, Problem};
-use crate::state::{Account, Charge, Purpose, Shared};
-use crate::transport::{Client, Outgoing};
+use crate::state::{Charge, Purpose, Shared};
+use crate::transport::Client;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use hyper::Response;
-use hyper::http::request::Parts;
-use quokka_platform::access::Access;
 use std::any::Any;
 use std::future::ready;
 use std::sync::Arc;
@@ -22,20 +21,18 @@ use tokio::time::{Instant, sleep};
 
 /// A query, or a read of a row, with `Accept: text/event-stream`.
 pub(super) async fn follow(
-    shared: &Arc<Shared>,
-    access: &Access,
+    context: Context<'_>,
     (name, key): (&str, Option<&str>),
     query: &QueryText,
-    parts: &Parts,
 ) -> HttpResult {
-    let account = shared.quotas.account(access);
-    let admission = Admission::new(shared, (access, &account), parts.uri.path(), query.as_str())?;
-    let query = LiveQuery::of_view(shared, (access, &account), (name, key), query).await?;
-    let _turn = Outgoing::page_turn(parts, &shared.stop).await?;
+    let subscriber = Subscriber::of(context);
+    let admission = Admission::new(&subscriber, context.parts.uri.path(), query.as_str())?;
+    let query = LiveQuery::of_view(&subscriber, (name, key), query).await?;
+    let _turn = context.page_turn().await?;
     // The client gets the error of a query when it reconnects.
-    let events = results(shared, query, admission).await?;
+    let events = results(context.shared, query, admission).await?;
     let events = events.filter_map(|event| ready(event.ok().map(|event| [Bytes::new(), event])));
-    Ok(respond(shared, access, parts, events, EndOfEvents::Truncates))
+    Ok(respond(context, events, EndOfEvents::Truncates))
 }
 
 /// What a subscription needs before its query is parsed.
@@ -48,8 +45,7 @@ pub(super) struct Admission {
 
 impl Admission {
     pub(super) fn new(
-        shared: &Shared,
-        (access, account): (&Access, &Arc<Account>),
+        Subscriber { shared, access, account }: &Subscriber,
         path: &str,
         query: Option<&str>,
     ) -> Result<Admission, Problem> {
@@ -112,14 +108,13 @@ pub(super) enum EndOfEvents {
 /// Sends events and heartbeats, until the client leaves, its access ends, or the node shuts down.
 /// An event has two parts, so that the second can be shared.
 pub(super) fn respond(
-    shared: &Shared,
-    access: &Access,
-    parts: &Parts,
+    context: Context<'_>,
     events: impl Stream<Item = [Bytes; 2]> + Send + 'static,
     end: EndOfEvents,
 ) -> Response<Body> {
+    let Context { app, shared, access, parts, .. } = context;
     let (stop, access, watch) = (shared.stop.clone(), access.clone(), Client::of(parts).watch());
-    EventStream::respond(stop.clone(), shared.app.options.idle_timeout, move |client| async move {
+    EventStream::respond(stop.clone(), app.options.idle_timeout, move |client| async move {
         let mut events = Box::pin(events);
         loop {
             let [head, rest] = tokio::select! {
