@@ -9,6 +9,7 @@
 //! It writes only to entities that it creates for the run, and never deletes anything.
 
 mod bulk;
+mod command;
 mod lag;
 mod report;
 mod single;
@@ -20,6 +21,7 @@ pub use report::Report;
 pub use verify::Disagreement;
 
 use crate::tools::terminal::progress_bar;
+use command::{Command, Settled};
 use quokka_platform::program;
 use report::Tally;
 use std::path::PathBuf;
@@ -157,23 +159,6 @@ struct Load {
     recorded: AtomicU64,
 }
 
-/// The final outcome of one command.
-enum Settled {
-    Accepted,
-    Rejected,
-    /// It had no effect, for example after `404 entity-not-found`.
-    Failed(String),
-    /// It may have been recorded.
-    Unresolved(String),
-}
-
-impl Settled {
-    /// The outcome of a command that is no longer retried.
-    fn given_up(kind: String, may_have_happened: bool) -> Settled {
-        if may_have_happened { Settled::Unresolved(kind) } else { Settled::Failed(kind) }
-    }
-}
-
 impl Load {
     /// Whether a connection may send a new command. It may always send its first, because starting
     /// and connecting can take longer than a short run.
@@ -190,18 +175,17 @@ impl Load {
         (connection + step * self.connections) % self.counts.len()
     }
 
-    fn settle(&self, tally: &mut Tally, entity: usize, started: Instant, settled: Settled) {
-        let count = &self.counts[entity];
+    fn settle(&self, tally: &mut Tally, command: Command, settled: Settled) {
+        let count = &self.counts[command.entity];
         match settled {
             Settled::Accepted => count.accepted.fetch_add(1, Ordering::Relaxed),
             Settled::Rejected => count.rejected.fetch_add(1, Ordering::Relaxed),
-            Settled::Failed(kind) => return tally.fail(kind),
-            Settled::Unresolved(kind) => {
-                count.unresolved.fetch_add(1, Ordering::Relaxed);
-                return tally.fail(kind);
+            Settled::Failed => {
+                count.unresolved.fetch_add(command.may_have_happened.into(), Ordering::Relaxed);
+                return tally.fail(command.error);
             }
         };
-        tally.record(started.elapsed());
+        tally.record(command.started.elapsed());
         self.recorded.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -1,10 +1,11 @@
 //! A connection that streams commands to `POST /v1/commands` and reads the responses concurrently,
 //! with a bounded number of commands in flight.
 
+use super::command::{Command, Settled, kind};
 use super::report::Tally;
-use super::target::{ID_LENGTH, Template, fresh_id};
+use super::target::Template;
 use super::wire::{Head, Wire, timed_out};
-use super::{Load, PAUSE_MAX, PAUSE_MIN, RESPONSE_TIMEOUT, Settled, single};
+use super::{Load, PAUSE_MAX, PAUSE_MIN, RESPONSE_TIMEOUT};
 use bytes::{Buf, BytesMut};
 use quokka_platform::backoff::Backoff;
 use quokka_platform::tls;
@@ -18,16 +19,6 @@ const WINDOW_LINES: usize = 100;
 /// Their maximum total size.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// A command that has no final outcome yet.
-struct Line {
-    entity: usize,
-    id: [u8; ID_LENGTH],
-    started: Instant,
-    may_have_happened: bool,
-    /// The error of the last attempt.
-    last: String,
-}
-
 /// The state of one connection's commands, across the requests that carry them.
 struct Stream<'a> {
     load: &'a Load,
@@ -37,9 +28,9 @@ struct Stream<'a> {
     step: usize,
     window: usize,
     /// In flight, in order.
-    sent: VecDeque<Line>,
+    sent: VecDeque<Command>,
     /// Waiting for a retry with the same ids.
-    again: VecDeque<Line>,
+    again: VecDeque<Command>,
     /// Nothing is sent before this time, because the server is overloaded.
     resume: Instant,
 }
@@ -188,9 +179,7 @@ impl Stream<'_> {
             let line = self.again.pop_front().unwrap_or_else(|| {
                 let entity = self.load.entity(self.connection, self.step);
                 self.step += 1;
-                let mut id = [0; ID_LENGTH];
-                fresh_id(&mut id);
-                Line { entity, id, started: now, may_have_happened: false, last: String::new() }
+                Command::new(entity, now)
             });
             output.extend_from_slice(
                 self.template.fill(&self.load.target.entities[line.entity], &line.id),
@@ -217,53 +206,36 @@ impl Stream<'_> {
         Ok(())
     }
 
-    fn handle_response(&mut self, mut line: Line, response: &[u8]) -> Result<(), Error> {
-        if response.starts_with(b"{\"status\":200,") {
-            self.settle(&line, Settled::Accepted);
-            return Ok(());
-        }
-        let status = status(response)?;
-        let code = single::code(response);
-        let kind = single::kind(status, &code);
-        let settled = match status {
-            200 => Settled::Accepted,
-            422 if code == "rejected" => Settled::Rejected,
-            429 | 503 | 504 => {
-                line.may_have_happened |= status == 504;
-                line.last = kind;
+    fn handle_response(&mut self, mut line: Command, response: &[u8]) -> Result<(), Error> {
+        let is_accepted = response.starts_with(b"{\"status\":200,");
+        let status = if is_accepted { 200 } else { status(response)? };
+        match line.receive(status, response) {
+            Some(settled) => self.load.settle(&mut self.tally, line, settled),
+            None => {
                 self.retry(line);
                 self.resume = Instant::now() + PAUSE_MIN * 4;
-                return Ok(());
             }
-            _ => Settled::given_up(kind, line.may_have_happened),
-        };
-        self.settle(&line, settled);
+        }
         Ok(())
     }
 
-    fn settle(&mut self, line: &Line, settled: Settled) {
-        self.load.settle(&mut self.tally, line.entity, line.started, settled);
-    }
-
     /// Queues the command for a retry, unless its deadline has passed.
-    fn retry(&mut self, line: Line) {
+    fn retry(&mut self, line: Command) {
         if Instant::now() < self.load.give_up(line.may_have_happened) {
             return self.again.push_back(line);
         }
-        self.settle(&line, Settled::given_up(line.last.clone(), line.may_have_happened));
+        self.load.settle(&mut self.tally, line, Settled::Failed);
     }
 
     /// Handles an error status for the whole request: none of its commands had an effect.
     fn refused(&mut self, head: &Head, body: &[u8]) -> Result<(), Error> {
-        let kind = single::kind(head.status, &single::code(body));
+        let kind = kind(head.status, body);
         let is_temporary = matches!(head.status, 429 | 503);
         for mut line in std::mem::take(&mut self.sent) {
-            line.last.clone_from(&kind);
+            line.error.clone_from(&kind);
             match is_temporary {
                 true => self.retry(line),
-                false => {
-                    self.settle(&line, Settled::given_up(kind.clone(), line.may_have_happened))
-                }
+                false => self.load.settle(&mut self.tally, line, Settled::Failed),
             }
         }
         self.resume = Instant::now() + head.retry_after.unwrap_or(PAUSE_MIN * 4).min(PAUSE_MAX);
@@ -275,8 +247,7 @@ impl Stream<'_> {
         // Preserve the order: first the commands in flight, then the waiting ones.
         let waiting = std::mem::take(&mut self.again);
         for mut line in std::mem::take(&mut self.sent) {
-            line.may_have_happened = true;
-            line.last = format!("connection lost: {error}");
+            line.lose(error);
             self.retry(line);
         }
         waiting.into_iter().for_each(|line| self.retry(line));

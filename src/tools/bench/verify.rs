@@ -1,7 +1,8 @@
 //! Verifies that each entity's version equals the number of commands acknowledged for it.
 
+use super::command::{code, kind};
 use super::wire::Wire;
-use super::{BenchError, Count, Load, PAUSE_MIN, Target, runtime, single};
+use super::{BenchError, Count, Load, PAUSE_MIN, Target, runtime};
 use std::fmt;
 use std::io::{Error, ErrorKind};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -117,11 +118,9 @@ async fn version(load: &Load, slot: &mut Option<Wire>, at: usize) -> Result<u64,
     loop {
         let failed = match read(&load.target, slot, &request).await {
             Ok((200, body)) => return parse_version(&body),
-            Ok((404, body)) if single::code(&body) == "entity-not-found" => return Ok(0),
-            Ok((status @ 400..500, body)) => {
-                return Err(single::kind(status, &single::code(&body)));
-            }
-            Ok((status, body)) => single::kind(status, &single::code(&body)),
+            Ok((404, body)) if code(&body) == "entity-not-found" => return Ok(0),
+            Ok((status @ 400..500, body)) => return Err(kind(status, &body)),
+            Ok((status, body)) => kind(status, &body),
             Err(error) => reason(&error),
         };
         if Instant::now() >= until {
