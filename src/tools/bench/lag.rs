@@ -1,8 +1,8 @@
 //! Measures view lag: the time from a command's response until a view reflects it.
 
+use super::report::Tally;
 use super::{BenchError, Options};
 use crate::tools::client::{Client, RequestError};
-use hdrhistogram::Histogram;
 use quokka_platform::xid;
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -13,13 +13,13 @@ const WAIT: &str = "30s";
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Sends its own commands during the load test, and waits until the view reflects each. Returns the
-/// lags in microseconds.
+/// lags as latencies.
 pub(super) async fn sample(
     options: &Options,
     view: &str,
     stop: Instant,
-) -> Result<Histogram<u64>, BenchError> {
-    let mut lag = Histogram::new(3).unwrap_or_else(|_| unreachable!("three digits are allowed"));
+) -> Result<Tally, BenchError> {
+    let mut lag = Tally::default();
     let failed = |RequestError { cause, .. }| {
         BenchError::Argument(format!("--view {view} cannot be measured: {cause}"))
     };
@@ -37,8 +37,7 @@ pub(super) async fn sample(
             .get(&format!("/v1/views/{view}?limit=1&min={token}&wait={WAIT}"))
             .await
             .map_err(failed)?;
-        // Fails only for values too large for the histogram (centuries).
-        let _ = lag.record(responded_at.elapsed().as_micros().max(1) as u64);
+        lag.record(responded_at.elapsed());
         tokio::time::sleep(PAUSE).await;
     }
     Ok(lag)

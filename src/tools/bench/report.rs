@@ -79,29 +79,29 @@ impl Tally {
         errors
     }
 
+    fn quantile_ms(&self, at: f64) -> f64 {
+        round(self.latency.value_at_quantile(at) as f64 / 1000.0, 1000.0)
+    }
+
     pub(super) fn report(
         &self,
         started: Instant,
         options: &Options,
-        view_lag: Option<&Histogram<u64>>,
+        view_lag: Option<&Tally>,
     ) -> Report {
         let seconds = self.ended.duration_since(started).as_secs_f64();
         let committed = self.latency.len();
-        let quantile_of = |times: &Histogram<u64>, at: f64| {
-            round(times.value_at_quantile(at) as f64 / 1000.0, 1000.0)
-        };
-        let quantile = |at: f64| quantile_of(&self.latency, at);
         Report {
             tps: if committed == 0 { 0.0 } else { round(committed as f64 / seconds, 10.0) },
-            p50_ms: quantile(0.5),
-            p99_ms: quantile(0.99),
+            p50_ms: self.quantile_ms(0.5),
+            p99_ms: self.quantile_ms(0.99),
             committed,
             errors: self.errors.values().sum(),
             seconds: round(seconds, 1000.0),
             connections: options.connections,
             entities: options.entities,
-            view_lag_p50_ms: view_lag.map(|lag| quantile_of(lag, 0.5)),
-            view_lag_p99_ms: view_lag.map(|lag| quantile_of(lag, 0.99)),
+            view_lag_p50_ms: view_lag.map(|lag| lag.quantile_ms(0.5)),
+            view_lag_p99_ms: view_lag.map(|lag| lag.quantile_ms(0.99)),
         }
     }
 }
@@ -114,21 +114,12 @@ fn round(value: f64, parts: f64) -> f64 {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report {
-            tps,
-            p50_ms,
-            p99_ms,
-            committed,
-            errors,
-            seconds,
-            connections,
-            entities,
-            view_lag_p50_ms,
-            view_lag_p99_ms,
+            tps, p50_ms, p99_ms, committed, errors, seconds, connections, entities, ..
         } = &self.report;
         writeln!(f, "commands     {committed} recorded in {seconds:.1} s: {tps:.0} per second")?;
         writeln!(f, "sent by      {connections} connections to {entities} entities")?;
         writeln!(f, "latency      p50 {p50_ms} ms, p99 {p99_ms} ms")?;
-        if let (Some(p50), Some(p99)) = (view_lag_p50_ms, view_lag_p99_ms) {
+        if let (Some(p50), Some(p99)) = (self.report.view_lag_p50_ms, self.report.view_lag_p99_ms) {
             writeln!(f, "view lag     p50 {p50} ms, p99 {p99} ms")?;
         }
         writeln!(f, "errors       {errors}")?;
