@@ -4,7 +4,7 @@
 use super::command::{Command, Settled, kind};
 use super::report::Tally;
 use super::target::Template;
-use super::wire::{Head, Wire, timed_out};
+use super::wire::{Head, Wire, invalid, timed_out};
 use super::{Load, PAUSE_MAX, PAUSE_MIN, RESPONSE_TIMEOUT};
 use bytes::{Buf, BytesMut};
 use quokka_platform::backoff::Backoff;
@@ -198,9 +198,8 @@ impl Stream<'_> {
             if response.iter().all(u8::is_ascii_whitespace) {
                 continue;
             }
-            let line = self.sent.pop_front().ok_or_else(|| {
-                Error::new(ErrorKind::InvalidData, "more responses than commands")
-            })?;
+            let line =
+                self.sent.pop_front().ok_or_else(|| invalid("more responses than commands"))?;
             self.handle_response(line, &response)?;
         }
         Ok(())
@@ -259,7 +258,7 @@ fn status(response: &[u8]) -> Result<u16, Error> {
     struct Response {
         status: u16,
     }
-    serde_json::from_slice(response).map(|response: Response| response.status).map_err(|error| {
-        Error::new(ErrorKind::InvalidData, format!("a response line has no status: {error}"))
-    })
+    serde_json::from_slice(response)
+        .map(|response: Response| response.status)
+        .map_err(|error| invalid(&format!("a response line has no status: {error}")))
 }

@@ -1,5 +1,6 @@
 //! Validates the options once, and prepares the requests as byte templates.
 
+use super::BenchError::Argument;
 use super::{BenchError, CONNECTIONS_MAX, ENTITIES_MAX, Options};
 use quokka_core::{CommandName, EntityType, Json};
 use quokka_platform::http_client::Endpoint;
@@ -9,6 +10,8 @@ use std::io::Write;
 
 /// The length of an xid.
 pub(super) const ID_LENGTH: usize = 20;
+/// The example in error messages.
+const URL: &str = "http://127.0.0.1:9865";
 
 /// The server, the command and the entities.
 pub(super) struct Target {
@@ -29,45 +32,35 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) fn new(options: &Options) -> Result<Target, BenchError> {
-        let argument =
-            |name: &str, problem: String| BenchError::Argument(format!("{name} {problem}"));
+        let Options { url, entity_type, command, .. } = options;
         let within = |name: &str, value: usize, max: usize| {
             if (1..=max).contains(&value) {
                 Ok(())
             } else {
-                Err(argument(name, format!("is {value}; allowed: 1 to {max}")))
+                Err(Argument(format!("{name} is {value}; allowed: 1 to {max}")))
             }
         };
         within("--connections", options.connections, CONNECTIONS_MAX)?;
         within("--entities", options.entities, ENTITIES_MAX)?;
         if options.duration.is_zero() {
-            return Err(argument("--duration", "is 0; specify a duration such as 10s".into()));
+            return Err(Argument("--duration is 0; specify a duration such as 10s".into()));
         }
-        url::Url::parse(&options.url).map_err(|error| {
-            argument(
-                "--url",
-                format!(
-                    "{:?} is not a URL ({error}); expected one such as http://127.0.0.1:9865",
-                    options.url
-                ),
-            )
+        url::Url::parse(url).map_err(|error| {
+            Argument(format!("--url {url:?} is not a URL ({error}); expected one such as {URL}"))
         })?;
-        let Some(Endpoint { address, authority, base }) = Endpoint::parse(&options.url) else {
-            return Err(argument(
-                "--url",
-                format!("{:?} is not an HTTP URL, such as http://127.0.0.1:9865", options.url),
-            ));
+        let Some(Endpoint { address, authority, base }) = Endpoint::parse(url) else {
+            return Err(Argument(format!("--url {url:?} is not an HTTP URL, such as {URL}")));
         };
-        let connector = Connector::to_server(&options.url, options.ca.as_deref())
-            .map_err(|error| argument("--ca", error.to_string()))?;
+        let connector = Connector::to_server(url, options.ca.as_deref())
+            .map_err(|error| Argument(format!("--ca {error}")))?;
         let request = Json::canonical(options.request.as_bytes())
-            .map_err(|error| argument("--request", format!("is not valid JSON: {error}")))?;
+            .map_err(|error| Argument(format!("--request is not valid JSON: {error}")))?;
         let caller = match &options.token {
             None => String::new(),
             Some(token) if token.chars().all(|letter| letter.is_ascii_graphic()) => {
                 format!("Authorization: Bearer {token}\r\n")
             }
-            Some(_) => return Err(argument("--token", "contains invalid characters".into())),
+            Some(_) => return Err(Argument("--token contains invalid characters".into())),
         };
         let mut entities = vec![[0; ID_LENGTH]; options.entities];
         entities.iter_mut().for_each(fresh_id);
@@ -76,12 +69,10 @@ impl Target {
             connector,
             greeting: format!("Host: {authority}\r\n{caller}"),
             base,
-            entity_type: EntityType::new(&options.entity_type).map_err(|error| {
-                argument("--type", format!("{:?}: {error}", options.entity_type))
-            })?,
-            command: CommandName::new(&options.command).map_err(|error| {
-                argument("--command", format!("{:?}: {error}", options.command))
-            })?,
+            entity_type: EntityType::new(entity_type)
+                .map_err(|error| Argument(format!("--type {entity_type:?}: {error}")))?,
+            command: CommandName::new(command)
+                .map_err(|error| Argument(format!("--command {command:?}: {error}")))?,
             request,
             in_bundles: options.bundle,
             entities,

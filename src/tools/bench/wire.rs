@@ -8,6 +8,7 @@ use quokka_platform::tls::Stream;
 use std::io::{Error, ErrorKind};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 
 const HEADERS_MAX: usize = 64;
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
@@ -43,24 +44,22 @@ pub(super) enum Body {
     Trailers,
 }
 
-fn invalid(message: &str) -> Error {
+pub(super) fn invalid(message: &str) -> Error {
     Error::new(ErrorKind::InvalidData, message.to_string())
 }
 
 pub(super) fn timed_out() -> Error {
-    Error::new(ErrorKind::TimedOut, format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))
+    nothing_within("response", RESPONSE_TIMEOUT)
+}
+
+fn nothing_within(awaited: &str, limit: Duration) -> Error {
+    Error::new(ErrorKind::TimedOut, format!("no {awaited} within {} s", limit.as_secs()))
 }
 
 impl Wire {
     pub(super) async fn connect(target: &Target) -> Result<Wire, Error> {
-        let connected =
-            tokio::time::timeout(CONNECT_WITHIN, target.connector.connect(&target.address)).await;
-        let stream = connected.map_err(|_| {
-            Error::new(
-                ErrorKind::TimedOut,
-                format!("no connection within {} s", CONNECT_WITHIN.as_secs()),
-            )
-        })??;
+        let connected = timeout(CONNECT_WITHIN, target.connector.connect(&target.address)).await;
+        let stream = connected.map_err(|_| nothing_within("connection", CONNECT_WITHIN))??;
         Ok(Wire { stream, input: BytesMut::with_capacity(16 << 10) })
     }
 
@@ -76,7 +75,7 @@ impl Wire {
                 self.read().await?;
             }
         };
-        tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| timed_out())?
+        timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| timed_out())?
     }
 
     /// Discards the body of a response.
@@ -101,7 +100,7 @@ impl Wire {
             }
             Ok(content)
         };
-        tokio::time::timeout(RESPONSE_TIMEOUT, read_all).await.map_err(|_| timed_out())?
+        timeout(RESPONSE_TIMEOUT, read_all).await.map_err(|_| timed_out())?
     }
 
     async fn read(&mut self) -> Result<(), Error> {
