@@ -1,17 +1,16 @@
 //! Reads an export on a separate thread, and writes its events and tasks to the database.
 
-use super::reader::{Line, Reader};
+use super::reader::{Batch, Reader};
 use super::target::Target;
 use crate::tools::terminal::progress_bar;
 use anyhow::{Context, anyhow, bail};
 use quokka_core::event::ROW_OVERHEAD;
-use quokka_core::{Json, Partition, ShardCount, StoredEvent};
+use quokka_core::{Json, ShardCount};
 use quokka_server::config::Settings;
 use quokka_server::server::store_options;
 use quokka_storage::store::ServerPin;
 use quokka_storage::store::restore::{self, AppendLimits};
 use quokka_storage::store::tasks::Row;
-use quokka_storage::store::tasks::jobs::Job;
 use quokka_storage::store::{self, OpenError, Store};
 use std::fs::File;
 use std::path::Path;
@@ -22,13 +21,6 @@ use tokio::sync::mpsc;
 const TASK_BYTES_MAX: usize = 1 << 20;
 /// The number of batches that are read ahead.
 const AHEAD: usize = 1;
-
-/// Rows that are written together.
-enum Batch {
-    Events(Partition, Vec<StoredEvent>),
-    Tasks(Vec<Row>),
-    Job(Box<Job>),
-}
 
 /// The result of an import.
 pub(crate) struct Imported {
@@ -112,35 +104,34 @@ fn read_batches(
 ) -> anyhow::Result<Reader> {
     let send = |batch| batches.blocking_send(batch).map_err(|_| anyhow!("the writer has stopped"));
     let (mut batch, mut bytes) = (None::<Batch>, 0);
-    while let Some(line) = reader.next()? {
-        let weight = match &line {
-            Line::Event(_, stored) => stored.event.weight(),
-            Line::Job(job) => job.options.len(),
-            Line::Task(row) => {
-                ROW_OVERHEAD + row.options.len() + row.answer.as_ref().map_or(0, Json::len)
-            }
+    while let Some(next) = reader.next()? {
+        let weight = match &next {
+            Batch::Events(_, events) => events.iter().map(|stored| stored.event.weight()).sum(),
+            Batch::Job(job) => job.options.len(),
+            Batch::Tasks(rows) => rows.iter().map(task_weight).sum(),
         };
         bytes += weight;
-        let next = match (&mut batch, line) {
-            (Some(Batch::Events(of, events)), Line::Event(partition, stored))
+        match (&mut batch, next) {
+            (Some(Batch::Events(of, events)), Batch::Events(partition, more))
                 if *of == partition && events.len() < limits.events && bytes <= limits.bytes =>
             {
-                events.push(*stored);
-                continue;
+                events.extend(more);
             }
-            (Some(Batch::Tasks(rows)), Line::Task(row))
+            (Some(Batch::Tasks(rows)), Batch::Tasks(more))
                 if bytes <= limits.bytes.min(TASK_BYTES_MAX) =>
             {
-                rows.push(*row);
-                continue;
+                rows.extend(more);
             }
-            (_, Line::Event(partition, stored)) => Batch::Events(partition, vec![*stored]),
-            (_, Line::Job(job)) => Batch::Job(job),
-            (_, Line::Task(row)) => Batch::Tasks(vec![*row]),
-        };
-        batch.replace(next).map_or(Ok(()), send)?;
-        bytes = weight;
+            (_, next) => {
+                batch.replace(next).map_or(Ok(()), send)?;
+                bytes = weight;
+            }
+        }
     }
     batch.map_or(Ok(()), send)?;
     Ok(reader)
+}
+
+fn task_weight(row: &Row) -> usize {
+    ROW_OVERHEAD + row.options.len() + row.answer.as_ref().map_or(0, Json::len)
 }

@@ -31,10 +31,10 @@ pub(super) struct Reader {
     pub types: Vec<TypeLine>,
 }
 
-/// A line that becomes a row in the database.
-pub(super) enum Line {
-    Event(Partition, Box<StoredEvent>),
-    Task(Box<Row>),
+/// Rows that are written to the database together.
+pub(super) enum Batch {
+    Events(Partition, Vec<StoredEvent>),
+    Tasks(Vec<Row>),
     Job(Box<Job>),
 }
 
@@ -113,8 +113,8 @@ impl Reader {
         Ok(Reader { lines, line, number: 1, header, shards, tally, types })
     }
 
-    /// Returns the next event or task, or `None` after the trailer has been verified.
-    pub(super) fn next(&mut self) -> anyhow::Result<Option<Line>> {
+    /// Returns a batch of the next row, or `None` after the trailer has been verified.
+    pub(super) fn next(&mut self) -> anyhow::Result<Option<Batch>> {
         loop {
             read_line(&mut self.lines, &mut self.line)?;
             self.number += 1;
@@ -132,20 +132,20 @@ impl Reader {
         }
     }
 
-    fn take(&mut self) -> anyhow::Result<Option<Line>> {
+    fn take(&mut self) -> anyhow::Result<Option<Batch>> {
         let line = std::str::from_utf8(&self.line)?;
         let (name, found) = match event(line, self.shards)? {
             Some((partition, stored)) => {
                 self.tally.count(&partition, &stored.event)?;
-                (partition.entity_type.clone(), Some(Line::Event(partition, stored.into())))
+                (partition.entity_type.clone(), Some(Batch::Events(partition, vec![stored])))
             }
             None if line.starts_with(JobLine::BEGINNING) => {
                 let job = serde_json::from_str::<JobLine>(line)?.row()?;
-                (JobLine::type_of(&job)?, Some(Line::Job(job.into())))
+                (JobLine::type_of(&job)?, Some(Batch::Job(job.into())))
             }
             None if line.starts_with(TaskLine::BEGINNING) => {
                 let row = serde_json::from_str::<TaskLine>(line)?.row()?;
-                (row.task.entity.entity_type.clone(), Some(Line::Task(row.into())))
+                (row.task.entity.entity_type.clone(), Some(Batch::Tasks(vec![row])))
             }
             None => {
                 let line: TypeLine = serde_json::from_str(line)?;
