@@ -65,27 +65,20 @@ pub(crate) async fn run(args: &ReplayArgs) -> anyhow::Result<()> {
     say(format!("replaying {} against {}", config.storage.url, code.display()));
     let (mut commands, mut differing) = (0, 0);
     for name in tables.iter().filter(is_wanted) {
-        let Some((handlers, with_more_time)) = handlers.get(name).zip(all.get(name)) else {
+        let Some(handlers) = handlers.get(name).filter(|_| all.contains_key(name)) else {
             say(format!("{name}: skipped, because it has no local module"));
             continue;
         };
-        let (handlers, with_more_time, large) =
-            (&**handlers, &**with_more_time, options.resident_min);
-        let (last, show) = (args.last, args.show);
-        let found = Replay {
+        let replay = Replay {
             log: &log,
-            handlers,
-            with_more_time,
-            large,
+            handlers: &**handlers,
+            large: options.resident_min,
             all: &all,
             earlier: earlier.as_ref(),
             earlier_with_usual_time: earlier_with_usual_time.as_ref(),
             tables: &tables,
-            last,
-            show,
-        }
-        .run()
-        .await?;
+        };
+        let found = replay.run(args.last, args.show).await?;
         say(format!("{name}: {found}"));
         (commands, differing) = (commands + found.commands, differing + found.differing());
     }

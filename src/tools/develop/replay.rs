@@ -77,9 +77,8 @@ type EntryCache = HashMap<EntityId, Arc<Entry>>;
 pub(crate) struct Replay<'r> {
     pub log: &'r Log,
     pub handlers: &'r dyn Handlers,
-    /// Handlers with a longer time limit, for states of at least `large` bytes, which a server
-    /// would not read and write in full.
-    pub with_more_time: &'r dyn Handlers,
+    /// States of at least this many bytes run with the longer time limit, because a server would
+    /// not read and write them in full.
     pub large: usize,
     /// The handlers of all types, with the longer time limit, and the types that have a table.
     pub all: &'r HandlerSet,
@@ -88,10 +87,6 @@ pub(crate) struct Replay<'r> {
     /// because its handler has not changed.
     pub earlier: Option<&'r HandlerSet>,
     pub earlier_with_usual_time: Option<&'r HandlerSet>,
-    /// Replays only this many of the newest events.
-    pub last: Option<u64>,
-    /// How many differences are printed.
-    pub show: u64,
 }
 
 /// System events have names that are not valid command names. So do an expiry and an operator's
@@ -102,8 +97,10 @@ fn is_command(event: &Event) -> bool {
 }
 
 impl Replay<'_> {
-    pub(crate) async fn run(&self) -> anyhow::Result<ReplayReport> {
-        let parts = self.parts().await?;
+    /// Replays all events, or only the `last` ones, and prints at most `show` differences.
+    pub(crate) async fn run(&self, last: Option<u64>, show: u64) -> anyhow::Result<ReplayReport> {
+        let with_more_time = &*self.all[self.handlers.entity_type()];
+        let parts = self.parts(last).await?;
         let total = parts.iter().map(|(_, part)| part.end - part.start).sum();
         let bar = progress_bar(Some(total), "{pos} of {len}, {per_sec:0}");
         let mut found = ReplayReport::default();
@@ -129,7 +126,7 @@ impl Replay<'_> {
                     .partition(|one| one.before.state.as_ref().map_or(0, State::len) < self.large);
                 let mut differing =
                     run_both(self.handlers, self.earlier_with_usual_time, &small).await?;
-                differing.extend(run_both(self.with_more_time, self.earlier, &large).await?);
+                differing.extend(run_both(with_more_time, self.earlier, &large).await?);
                 for (one, entry) in &transactions {
                     match self.transaction(one, &entry.stored).await? {
                         Some(lines) if lines.is_empty() => {}
@@ -138,7 +135,7 @@ impl Replay<'_> {
                     }
                 }
                 for (one, lines) in differing {
-                    if found.differing() < self.show {
+                    if found.differing() < show {
                         bar.suspend(|| say(self.heading(one) + &lines));
                     }
                     *found.by_command.entry(one.task.command.clone()).or_default() += 1;
@@ -162,17 +159,17 @@ impl Replay<'_> {
     }
 
     /// Returns, for each partition, the event id to start after and the last event id.
-    async fn parts(&self) -> Result<Vec<(Partition, Range<u64>)>, StoreError> {
+    async fn parts(&self, last: Option<u64>) -> Result<Vec<(Partition, Range<u64>)>, StoreError> {
         let mut parts = Vec::new();
         for shard in (0..self.log.shards().get()).map(ShardId) {
             let partition = Partition { entity_type: self.handlers.entity_type().clone(), shard };
             let head =
                 self.log.head_seen(&partition).await?.max(self.log.catalog().end(&partition));
             let dropped = self.log.catalog().dropped(&partition);
-            parts.push((partition, self.last.map_or(dropped, |_| head)..head));
+            parts.push((partition, last.map_or(dropped, |_| head)..head));
         }
         // Extend the ranges backwards, always by the newest event that is not yet included.
-        let last = self.last.unwrap_or(0);
+        let last = last.unwrap_or(0);
         let limit = (last as usize / parts.len()).clamp(8, EVENTS_MAX);
         let mut times = vec![VecDeque::new(); parts.len()];
         for _ in 0..last {
