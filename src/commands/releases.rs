@@ -198,14 +198,11 @@ fn building_unique(builds: &[UniqueBuild]) -> Option<String> {
 
 /// Adds the errors that a 422 response lists, each with its file and line.
 fn with_errors(error: RequestError) -> anyhow::Error {
-    let body = match &error.cause {
-        PeerError::Refused { body, .. } => body,
-        PeerError::Http(_) => return anyhow!("{error}; it is safe to run the command again"),
-        _ => return error.into(),
-    };
-    let problem: Value = serde_json::from_str(body).unwrap_or_default();
+    if matches!(error.cause, PeerError::Http(_)) {
+        return anyhow!("{error}; it is safe to run the command again");
+    }
     let mut text = error.to_string();
-    for one in problem["errors"].as_array().into_iter().flatten() {
+    for one in error.problem()["errors"].as_array().into_iter().flatten() {
         let line = one["line"].as_u64().map(|line| format!(":{line}")).unwrap_or_default();
         let location =
             one["file"].as_str().map(|file| format!("{file}{line}: ")).unwrap_or_default();

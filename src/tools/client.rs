@@ -172,8 +172,8 @@ impl std::error::Error for RequestError {}
 impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RequestError { url, cause, .. } = self;
-        if let PeerError::Refused { status, body } = cause
-            && let Ok(problem) = serde_json::from_str::<Value>(body)
+        let problem = self.problem();
+        if let PeerError::Refused { status, .. } = cause
             && let (Some(code), Some(detail)) =
                 (problem["code"].as_str(), problem["detail"].as_str())
         {
