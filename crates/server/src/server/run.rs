@@ -312,8 +312,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
         Component::Erasure.spawn(caller_eraser, |it| async move { it.follow().await }),
         Component::Certificates.spawn(certificates.clone(), Certificates::follow),
     ];
-    let reloadable = (!is_compiled).then(|| serving.clone());
-    let reload = reloadable.clone().map(reload);
+    let reload = (!is_compiled).then(|| reload(serving.clone()));
     let ready = ready.zip(reload.clone());
     let app = App {
         callers: callers.clone(),
@@ -333,25 +332,20 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
         metrics,
         identity: store.identity().clone(),
         operators,
-        releases: Some(serving),
-        hooks: hooks.clone(),
+        releases: Some(serving.clone()),
+        hooks,
         deliveries: Some(deliveries.clone()),
     };
     http::catch_up_clock(&app).await;
     let (stopping, stopped) = oneshot::channel();
     let reloader = Reloader {
         config: config.clone(),
-        hooks,
-        deliveries,
-        partitions: partitions.clone(),
         callers: callers.clone(),
         reread,
         certificates,
-        code: reloadable,
-        store: store.clone(),
+        serving,
         replica: watched,
-        tasks: tasks.clone(),
-        views: views.clone(),
+        deliveries,
     };
     let shutdown = wait_for_shutdown(cluster.clone(), app.health.clone(), reloader, stopping)?;
     // Serve immediately: the node must be reachable at its own URL before it is ready.

@@ -9,15 +9,10 @@ use super::systemd::{extending_timeout, notify};
 use crate::config::Settings;
 use quokka_engine::cluster::{Cluster, JoinError};
 use quokka_engine::delivery::Deliveries;
-use quokka_engine::partition::Partitions;
-use quokka_engine::tasks::Tasks;
 use quokka_platform::access::Callers;
-use quokka_platform::hooks::Hooks;
 use quokka_platform::task;
 use quokka_platform::tls::Certificates;
 use quokka_server_http::{HandlerError, Health, ReloadError};
-use quokka_storage::store::Store;
-use quokka_views::Views;
 use sd_notify::NotifyState;
 use std::io;
 use std::sync::Arc;
@@ -33,15 +28,9 @@ pub(super) struct Reloader {
     pub callers: Arc<Callers>,
     pub reread: Option<Reread>,
     pub certificates: Arc<Certificates>,
-    /// `None` if the handlers are compiled into the binary.
-    pub code: Option<Arc<Serving>>,
-    pub store: Arc<dyn Store>,
+    pub serving: Arc<Serving>,
     pub replica: Option<Watched>,
-    pub tasks: Tasks,
-    pub hooks: Arc<Hooks>,
     pub deliveries: Arc<Deliveries>,
-    pub partitions: Partitions,
-    pub views: Views,
 }
 
 impl Reloader {
@@ -49,16 +38,13 @@ impl Reloader {
     fn begin(&self) {
         let url = self.read_config().map(|config| config.storage.url);
         let url = url.filter(|_| self.has_login());
-        let (store, rest) =
-            (self.store.clone(), reload(self.certificates.clone(), self.code.clone()));
-        let (views, active_hooks) = (self.views.clone(), self.hooks.clone());
-        let partitions = self.partitions.clone();
+        let (certificates, serving) = (self.certificates.clone(), self.serving.clone());
         // Spawned, so that a slow reload does not block shutdown.
         task::spawn(async move {
             if let Some(url) = url {
-                match store.log_in_again(url.expose()).await {
+                match serving.parts.loader.store.log_in_again(url.expose()).await {
                     Ok(()) => {
-                        views.restart();
+                        serving.parts.views.restart();
                         tracing::info!("reconnected to the database")
                     }
                     Err(error) => {
@@ -70,8 +56,8 @@ impl Reloader {
                 }
             }
             // A reload of the handlers checks the hooks itself.
-            if !rest.await {
-                hooks::report(&active_hooks, &partitions.handlers());
+            if !reload(certificates, &serving).await {
+                hooks::report(&serving.parts.hooks, &serving.partitions().handlers());
             }
         });
     }
@@ -92,14 +78,14 @@ impl Reloader {
             rest.storage.replica_url = self.config.storage.replica_url.clone();
         }
         if let Ok(destinations) = destinations(&config) {
-            self.tasks.set_destinations(destinations);
+            self.serving.parts.tasks.set_destinations(destinations);
             rest.calls = self.config.calls.clone();
         }
         if let Ok(deliveries) = super::deliveries::build(&config) {
             self.deliveries.configure(deliveries);
             rest.deliveries = self.config.deliveries.clone();
         }
-        if hooks::activate(&self.hooks, &config).is_ok() {
+        if hooks::activate(&self.serving.parts.hooks, &config).is_ok() {
             rest.hooks = self.config.hooks.clone();
         }
         if rest != self.config {
@@ -112,10 +98,12 @@ impl Reloader {
 }
 
 /// Returns whether the handlers were reloaded.
-async fn reload(certificates: Arc<Certificates>, code: Option<Arc<Serving>>) -> bool {
+async fn reload(certificates: Arc<Certificates>, code: &Serving) -> bool {
     // This fails only on a panic, which is already logged.
     let _ = task::run_blocking(move || certificates.reload()).await;
-    let Some(code) = code else { return false };
+    if code.parts.is_compiled {
+        return false;
+    }
     if let Some(release) = code.release() {
         tracing::info!(release, "handlers not reloaded, because a release is active");
         code.compare_files().await;

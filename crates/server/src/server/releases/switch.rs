@@ -47,7 +47,7 @@ pub(crate) struct Parts {
 
 /// The code of a node.
 pub(crate) struct Serving {
-    pub(super) parts: Opaque<Parts>,
+    pub(crate) parts: Opaque<Parts>,
     pub(super) peers: Peers,
     /// Held while the node follows the pointer.
     following: tokio::sync::Mutex<()>,
@@ -82,7 +82,7 @@ impl Serving {
         }
     }
 
-    pub(super) fn partitions(&self) -> &Partitions {
+    pub(crate) fn partitions(&self) -> &Partitions {
         self.parts.cluster.router().partitions()
     }
 
