@@ -136,7 +136,7 @@ async fn active_release(
     let pointer = store::code::rules::pointer(&*store).await.map_err(RulesError::from)?;
     let Some(id) = pointer.id else { return Ok(None) };
     let (config, options) = (Arc::new(config.clone()), options.clone());
-    let code = Loader { config, options, store, deploys: false }.release(id, true).await?;
+    let code = Loader { config, options, store }.release(id, true).await?;
     Ok(Some((pointer.number, code)))
 }
 

@@ -1,6 +1,7 @@
 //! Joins the cluster. Shard ownership decides which node handles commands, updates a view or
 //! archives a partition.
 
+use super::releases::Loader;
 use crate::config::{self, Settings};
 use async_trait::async_trait;
 use quokka_core::{CollectTree, EntityType, Member, NodeId, Partition, ShardId};
@@ -8,7 +9,6 @@ use quokka_engine::cluster::election::{DatabaseElection, Election};
 use quokka_engine::cluster::{self, Cluster};
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
-use quokka_handler::js;
 use quokka_maintenance::archive;
 use quokka_platform::tls::Connector;
 use quokka_server_http as http;
@@ -87,12 +87,10 @@ impl quokka_views::Owners for ViewOwners {
 /// The dependencies of views. A view's name is hashed to a shard, so views are spread over the
 /// nodes like entities.
 pub(super) fn view_parts(
-    config: &Settings,
+    Loader { config, options, store }: &Loader,
     feed: &Feed,
     cluster: &Cluster,
-    store: &Arc<dyn Store>,
     sinks: Sinks,
-    js: &js::Options,
 ) -> quokka_views::Parts {
     quokka_views::Parts {
         store: store.clone(),
@@ -100,7 +98,7 @@ pub(super) fn view_parts(
         partitions: cluster.router().partitions().clone(),
         owners: Arc::new(ViewOwners { cluster: cluster.clone() }),
         sinks,
-        js: js.clone(),
+        js: options.clone(),
         scan_max: config.views.scan_max,
         queries_max: config.queries_max(),
         poll: config.views.poll,

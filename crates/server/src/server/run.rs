@@ -26,7 +26,7 @@ use quokka_engine::partition::Partitions;
 use quokka_engine::rules::{Migrator, Occasion, RuleActivator, RulesError, scan_for_expiry};
 use quokka_engine::tasks::{self, Tasks};
 use quokka_handler::native::{Entity, EntityError};
-use quokka_handler::{HandlerSet, RandomKey, js, uses_graph};
+use quokka_handler::{HandlerSet, RandomKey, uses_graph};
 use quokka_maintenance::archive::{self, Archiver};
 use quokka_maintenance::erasure::{CallerEraser, Eraser};
 use quokka_platform::access::Callers;
@@ -151,10 +151,7 @@ pub(super) fn is_transient(error: &store::StoreError) -> bool {
     matches!(error, store::StoreError::Unavailable(_))
 }
 
-async fn open_archive(
-    config: &Settings,
-    store: &Arc<dyn Store>,
-) -> Result<Arc<Archive>, ServeError> {
+async fn open_archive(Loader { config, store, .. }: &Loader) -> Result<Arc<Archive>, ServeError> {
     let directory = config
         .archive
         .url
@@ -216,17 +213,15 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     let metrics = install_metrics(&config)?;
     trace_options(&config).map(Tracer::install).transpose()?;
     let certificates = Arc::new(Certificates::load(certificate_files(&config))?);
-    let js = js_options(&config, RandomKey::of(store.identity()));
     let loader = Loader {
         config: Arc::new(without_absent_directories(config.clone())),
-        options: js.clone(),
+        options: js_options(&config, RandomKey::of(store.identity())),
         store: store.clone(),
-        deploys: config.handlers.deploy,
     };
     let is_compiled = compiled.is_some();
     let (code, pointer) = prepare_code(&loader, compiled, compiled_views).await?;
     let digest = code.manifest().digest();
-    let archive = open_archive(&config, &store).await?;
+    let archive = open_archive(&loader).await?;
     let partitions = Partitions::on(
         Log::with_archive(store.clone(), archive.clone()),
         partition_options(&config, &*store),
@@ -235,7 +230,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     )
     .with_job_filters(store.clone(), http::job_filter);
     let watched = Watched::start(&config, &store, partitions.log())?;
-    let activator = start_activator(&config, &store, &partitions, &js, pointer).await?;
+    let activator = start_activator(&loader, &partitions, pointer).await?;
     let listener = bind(&config.listen).await?;
     let address = listener.local_addr()?;
     let operators = listen_for_operators(&config).await?;
@@ -248,12 +243,8 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     hooks::activate(&hooks, &config)?;
     releases::report_at_startup(&partitions.handlers(), &code.views, &hooks);
     let arrival = pointer.id.map_or(at_start(&config).1, Arrival::Release);
-    let views = Views::start(
-        view_parts(&config, &feed, &cluster, &store, sinks, &js),
-        code.views,
-        &code.handlers,
-        arrival,
-    );
+    let view_parts = view_parts(&loader, &feed, &cluster, sinks);
+    let views = Views::start(view_parts, code.views, &code.handlers, arrival);
     views.wait_until_running(VIEWS_MAX).await;
     let background = CancellationToken::new();
     let task_options = tasks::Options { running_max: config.tasks.running_max };
@@ -351,7 +342,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     // Serve immediately: the node must be reachable at its own URL before it is ready.
     let (served, ()) = tokio::join!(
         http::serve(listener, app, shutdown),
-        announce(&config, &cluster, &partitions, store.engine(), address, ready)
+        announce(&config, &cluster, store.engine(), address, ready)
     );
     served?;
     let (since, refused) = stopped.await.unwrap_or_else(|_| (Instant::now(), None));
@@ -359,7 +350,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     tasks.finish_calls(grace_left / 2).await;
     background.cancel();
     drop(components);
-    finish(&cluster, &partitions, &views, since, config.shutdown.grace).await;
+    finish(&cluster, &views, since, config.shutdown.grace).await;
     tracing::info!("stopped");
     refused.map_or(Ok(()), |error| Err(ServeError::Cluster(error)))
 }
@@ -374,13 +365,11 @@ fn at_start(config: &Settings) -> (Occasion, Arrival) {
 
 /// Activates the partitions' handlers, before any command arrives.
 async fn start_activator(
-    config: &Settings,
-    store: &Arc<dyn Store>,
+    Loader { config, options, store }: &Loader,
     partitions: &Partitions,
-    js: &js::Options,
     pointer: Pointer,
 ) -> Result<Arc<RuleActivator>, RulesError> {
-    let activator = RuleActivator::new(store.clone(), partitions.clone(), js.clone());
+    let activator = RuleActivator::new(store.clone(), partitions.clone(), options.clone());
     if let Some(id) = pointer.id {
         activator.serve_release(HandlerSet::clone(&partitions.handlers()), id).await;
         return Ok(Arc::new(activator));
@@ -433,13 +422,12 @@ async fn listen_for_operators(config: &Settings) -> Result<Option<TcpListener>, 
 async fn announce(
     config: &Settings,
     cluster: &Cluster,
-    partitions: &Partitions,
     storage: String,
     address: SocketAddr,
     ready: Option<(oneshot::Sender<Ready>, Reload)>,
 ) {
     if cluster.is_reachable().await {
-        let handlers = partitions.handlers();
+        let handlers = cluster.router().partitions().handlers();
         let with_code = handlers.iter().filter(|(_, code)| !code.is_retired());
         let types: Vec<&str> = with_code.map(|(name, _)| name.as_str()).collect();
         callers::announce(&config.auth);
@@ -461,16 +449,10 @@ async fn announce(
 }
 
 /// Drains the accepted commands and stops the views.
-async fn finish(
-    cluster: &Cluster,
-    partitions: &Partitions,
-    views: &Views,
-    since: Instant,
-    grace: Duration,
-) {
+async fn finish(cluster: &Cluster, views: &Views, since: Instant, grace: Duration) {
     let emptied = async {
         cluster.leave().await;
-        timeout_at(since + grace, partitions.shut_down()).await
+        timeout_at(since + grace, cluster.router().partitions().shut_down()).await
     };
     // A view's next owner reapplies whatever is not written by the deadline. Views stop
     // concurrently, so that a hung sink does not delay the commands.

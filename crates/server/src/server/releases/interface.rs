@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 #[async_trait]
 impl ReleaseService for Serving {
     fn is_enabled(&self) -> bool {
-        self.parts.loader.deploys && !self.parts.is_compiled
+        self.parts.loader.config.handlers.deploy && !self.parts.is_compiled
     }
 
     async fn deploy(

@@ -54,25 +54,23 @@ pub(crate) struct Loader {
     pub config: Arc<Settings>,
     pub options: js::Options,
     pub store: Arc<dyn Store>,
-    /// `handlers.deploy`. Without `entities.path`, the node then has no types of its own.
-    pub deploys: bool,
 }
 
 impl Loader {
     /// Loads the node's own files. `compiled` replaces the entities directory. The example types
     /// stand in for a missing directory only `before_releases`: they must never run on the
-    /// documents of a deployed type with the same name.
+    /// documents of a deployed type with the same name. A node with `handlers.deploy` and without
+    /// `entities.path` has no types of its own.
     pub(crate) async fn files(
         &self,
         compiled: Option<HandlerSet>,
         before_releases: bool,
     ) -> Result<Code, CodeError> {
         let (config, options) = (&*self.config, &self.options);
+        let allows_examples = before_releases && !config.handlers.deploy;
         let handlers = match compiled {
             Some(handlers) => handlers,
-            None if config.entities.path.is_none() && (self.deploys || !before_releases) => {
-                HandlerSet::new()
-            }
+            None if config.entities.path.is_none() && !allows_examples => HandlerSet::new(),
             None => load(config, options)
                 .await
                 .map_err(|error| CodeError::Load(config.entities.path.clone(), error))?,
