@@ -4,60 +4,18 @@
 use super::releases::Loader;
 use crate::config::{self, Settings};
 use async_trait::async_trait;
-use quokka_core::{CollectTree, EntityType, Member, NodeId, Partition, ShardId};
+use quokka_core::{CollectTree, EntityType, Member, NodeId, ShardId};
 use quokka_engine::cluster::election::{DatabaseElection, Election};
 use quokka_engine::cluster::{self, Cluster};
 use quokka_engine::feed::Feed;
 use quokka_engine::partition::Partitions;
-use quokka_maintenance::archive;
 use quokka_platform::tls::Connector;
 use quokka_server_http as http;
 use quokka_storage::store::Store;
-use quokka_views::{Changes, ChangesRequest, Sinks, Views};
-use std::collections::{BTreeMap, HashMap};
+use quokka_views::{Changes, ChangesRequest, Sinks};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
-
-/// How long archiving waits for a newly started node to receive the shard map, and the interval at
-/// which it polls.
-const JOINED_WITHIN: Duration = Duration::from_secs(10);
-const JOINED_PAUSE: Duration = Duration::from_millis(50);
-/// The timeout for another node to look up an archive file.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Shard ownership decides which node archives, and the views' offsets limit what is archived.
-pub(super) struct ArchivePolicy {
-    pub(super) cluster: Cluster,
-    pub(super) views: Views,
-}
-
-#[async_trait]
-impl archive::ArchivePolicy for ArchivePolicy {
-    fn is_owner(&self, partition: &Partition) -> bool {
-        self.cluster.handles(partition.shard)
-    }
-
-    async fn consumed_up_to(
-        &self,
-        entity_type: &EntityType,
-    ) -> Result<Option<HashMap<Partition, u64>>, String> {
-        self.views.consumed_up_to(entity_type).await
-    }
-
-    async fn other_nodes(&self) -> Vec<Member> {
-        let give_up = Instant::now() + JOINED_WITHIN;
-        while self.cluster.status().map_age_ms.is_none() && Instant::now() < give_up {
-            sleep(JOINED_PAUSE).await;
-        }
-        self.cluster.others()
-    }
-
-    async fn sees(&self, node: &Member, probe: archive::Probe) -> Option<bool> {
-        timeout(PROBE_TIMEOUT, self.cluster.ask(node, http::ARCHIVE_PATH, &probe)).await.ok()?
-    }
-}
 
 struct ViewOwners {
     cluster: Cluster,

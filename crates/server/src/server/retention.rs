@@ -1,22 +1,30 @@
-//! Who may set a retention period, and what the archiver needs to remove rows.
+//! Who may set a retention period, and what the archiver needs to archive and remove rows.
 
-use super::ownership::ArchivePolicy;
 use crate::config::{self, Settings};
 use async_trait::async_trait;
 use quokka_core::lifetime::{RETENTION_MIN, format_period, parse_period};
-use quokka_core::{CollectTree, EntityType, NodeId};
+use quokka_core::{CollectTree, EntityType, Member, NodeId, Partition};
+use quokka_engine::cluster::Cluster;
 use quokka_engine::delivery::Deliveries;
 use quokka_engine::partition::keeps;
 use quokka_handler::HandlerSet;
 use quokka_maintenance::archive::{self, ArchivePolicy as _, Followers};
 use quokka_platform::task;
-use quokka_views::Absent;
-use std::collections::BTreeMap;
+use quokka_server_http as http;
+use quokka_views::{Absent, Views};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
 
 /// The first version that can use table format 8.
 const VERSION_MIN: [u32; 2] = [0, 25];
+/// How long archiving waits for a newly started node to receive the shard map, and the interval at
+/// which it polls.
+const JOINED_WITHIN: Duration = Duration::from_secs(10);
+const JOINED_PAUSE: Duration = Duration::from_millis(50);
+/// The timeout for another node to look up an archive file.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn periods(handlers: &HandlerSet) -> impl Iterator<Item = (&EntityType, Duration)> {
     handlers.iter().filter_map(|(name, code)| Some((name, code.lifetime().history?)))
@@ -63,15 +71,43 @@ pub(super) fn shortened(handlers: &HandlerSet, served: &HandlerSet) -> Vec<Strin
     shorter.map(|(name, period)| effect(name, period)).collect()
 }
 
-pub(super) struct Removal {
+/// Shard ownership decides which node archives, and the views' offsets limit what is archived.
+pub(super) struct ArchivePolicy {
     pub settings: config::Archive,
     pub is_dev: bool,
-    pub policy: Arc<ArchivePolicy>,
+    pub cluster: Cluster,
+    pub views: Views,
     pub deliveries: Arc<Deliveries>,
 }
 
 #[async_trait]
-impl archive::Removal for Removal {
+impl archive::ArchivePolicy for ArchivePolicy {
+    fn is_owner(&self, partition: &Partition) -> bool {
+        self.cluster.handles(partition.shard)
+    }
+
+    async fn consumed_up_to(
+        &self,
+        entity_type: &EntityType,
+    ) -> Result<Option<HashMap<Partition, u64>>, String> {
+        self.views.consumed_up_to(entity_type).await
+    }
+
+    async fn other_nodes(&self) -> Vec<Member> {
+        let give_up = Instant::now() + JOINED_WITHIN;
+        while self.cluster.status().map_age_ms.is_none() && Instant::now() < give_up {
+            sleep(JOINED_PAUSE).await;
+        }
+        self.cluster.others()
+    }
+
+    async fn sees(&self, node: &Member, probe: archive::Probe) -> Option<bool> {
+        timeout(PROBE_TIMEOUT, self.cluster.ask(node, http::ARCHIVE_PATH, &probe)).await.ok()?
+    }
+}
+
+#[async_trait]
+impl archive::Removal for ArchivePolicy {
     fn compacts(&self) -> bool {
         self.settings.compact
     }
@@ -81,7 +117,7 @@ impl archive::Removal for Removal {
     }
 
     fn periods(&self) -> BTreeMap<EntityType, Duration> {
-        let partitions = self.policy.cluster.router().partitions();
+        let partitions = self.cluster.router().partitions();
         let handlers = partitions.handlers();
         let is_active = |(name, period): &(&EntityType, Duration)| {
             keeps(&*handlers[*name], &partitions.log().rules(name))
@@ -95,17 +131,17 @@ impl archive::Removal for Removal {
 
     async fn old_nodes(&self) -> Vec<NodeId> {
         // This waits until a node that has just started knows the others.
-        self.policy.other_nodes().await;
-        self.policy.cluster.nodes_before(VERSION_MIN).await
+        self.other_nodes().await;
+        self.cluster.nodes_before(VERSION_MIN).await
     }
 
     async fn views(&self, entity_type: &EntityType) -> Result<Followers, String> {
-        let all = self.policy.views.processed(entity_type).await.map_err(|it| it.to_string())?;
+        let all = self.views.processed(entity_type).await.map_err(|it| it.to_string())?;
         Ok(Followers(all.into_iter().map(|(name, it)| (format!("view {name}"), it)).collect()))
     }
 
     async fn indexes_without_states(&self, entity_type: &EntityType) -> Result<Followers, String> {
-        let all = self.policy.views.processed_without_states(entity_type).await;
+        let all = self.views.processed_without_states(entity_type).await;
         let all = all.map_err(|it| it.to_string())?;
         Ok(Followers(all.into_iter().map(|(name, it)| (name.to_string(), it)).collect()))
     }
@@ -116,11 +152,11 @@ impl archive::Removal for Removal {
     }
 
     async fn free_memory(&self) {
-        let partitions = self.policy.cluster.router().partitions().clone();
+        let partitions = self.cluster.router().partitions().clone();
         let _ = task::run_blocking(move || partitions.evict_outdated()).await;
     }
 
     async fn purge(&self, absent: &[Absent], forgets_until: Option<i64>) -> Result<bool, String> {
-        self.policy.views.purge(absent, forgets_until).await.map_err(|it| it.to_string())
+        self.views.purge(absent, forgets_until).await.map_err(|it| it.to_string())
     }
 }

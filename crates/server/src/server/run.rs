@@ -9,10 +9,10 @@ use super::options::{
     certificate_files, destinations, feed_options, http_options, partition_options, sinks,
     trace_options,
 };
-use super::ownership::{ArchivePolicy, join_cluster, own_url, view_parts};
+use super::ownership::{join_cluster, own_url, view_parts};
 use super::releases::{self, Code, CodeError, Loader, Serving};
 use super::replica::Watched;
-use super::retention::Removal;
+use super::retention::ArchivePolicy;
 use super::signals::{Reloader, wait_for_shutdown};
 use super::storage::{open_store, retry_within};
 use super::systemd::{extending_timeout, notify};
@@ -178,20 +178,11 @@ async fn open_archive(Loader { config, store, .. }: &Loader) -> Result<Arc<Archi
 }
 
 /// Without `archive.url`, it only applies retention.
-fn archiver(
-    config: &Settings,
-    archive: &Arc<Archive>,
-    store: &Arc<dyn Store>,
-    policy: Arc<ArchivePolicy>,
-    deliveries: &Arc<Deliveries>,
-) -> Arc<Archiver> {
-    let (settings, log) = (config.archive.clone(), policy.cluster.router().partitions().log());
-    let options = archive::Options { after: settings.after, every: settings.every };
-    let archiver =
-        Archiver::new(archive.clone(), log.clone(), store.clone(), options, policy.clone());
-    let removal =
-        Removal { settings, is_dev: config.handlers.dev, policy, deliveries: deliveries.clone() };
-    Arc::new(archiver.with_removal(Arc::new(removal)))
+fn archiver(archive: &Arc<Archive>, store: &Arc<dyn Store>, policy: ArchivePolicy) -> Archiver {
+    let policy = Arc::new(policy);
+    let log = policy.cluster.router().partitions().log().clone();
+    let options = archive::Options { after: policy.settings.after, every: policy.settings.every };
+    Archiver::new(archive.clone(), log, store.clone(), options, policy.clone()).with_removal(policy)
 }
 
 async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
@@ -281,8 +272,14 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
                 scan_for_expiry(it.store, it.cluster, allowed)
             }),
     ];
-    let policy = Arc::new(ArchivePolicy { cluster: cluster.clone(), views: views.clone() });
-    let archiver = archiver(&config, &archive, &store, policy, &deliveries);
+    let policy = ArchivePolicy {
+        settings: config.archive.clone(),
+        is_dev: config.handlers.dev,
+        cluster: cluster.clone(),
+        views: views.clone(),
+        deliveries: deliveries.clone(),
+    };
+    let archiver = Arc::new(archiver(&archive, &store, policy));
     let state = (archiver.clone(), background.clone());
     components
         .push(Component::Archive.spawn(state, |(it, stop)| async move { it.follow(stop).await }));
