@@ -48,13 +48,11 @@ pub fn check(config: Settings) -> BoxFuture<'static, Result<String, ServeError>>
         let tables = &inspection.tables;
         let release = active_release(&config, tables, &options).await?;
         let mut lines = vec![String::from("the configuration and all handlers are valid")];
-        if let (None, reasons @ [_, ..]) =
-            (&release, &retention::not_allowed(&config, &handlers)[..])
-        {
-            return Err(CodeError::refused(reasons.to_vec()).into());
-        }
-        if let Some((number, _)) = &release {
-            lines.push(format!("release {number} is active and loads; files are not served"));
+        match &release {
+            None => CodeError::refuse_if_any(retention::not_allowed(&config, &handlers))?,
+            Some((number, _)) => {
+                lines.push(format!("release {number} is active and loads; files are not served"));
+            }
         }
         let (handlers, views) = match release.filter(|_| config.entities.path.is_none()) {
             Some((_, Code { handlers, views })) => (handlers, views),

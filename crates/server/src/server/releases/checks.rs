@@ -34,9 +34,7 @@ impl Serving {
         let texts = handlers.values().filter_map(|it| it.texts());
         let bytes = texts.map(|it| it.values().map(|text| text.len()).sum::<usize>()).sum();
         offload(bytes, || self.parts.loader.rows(code).map(drop)).await?;
-        if let reasons @ [_, ..] = &retention::too_short(&self.parts.loader.config, handlers)[..] {
-            return Err(CodeError::refused(reasons.to_vec()));
-        }
+        CodeError::refuse_if_any(retention::too_short(&self.parts.loader.config, handlers))?;
         refuse_imports(store, &mut handlers.clone()).await.map_err(|error| match error {
             OpenError::Unsuitable(reason) => CodeError::refused([reason]),
             error => error.into(),

@@ -250,5 +250,5 @@ fn reachable(replies: Vec<(Member, Reply)>) -> Result<Vec<Member>, CodeError> {
             Reply::Unreachable => {}
         }
     }
-    if refusals.is_empty() { Ok(nodes) } else { Err(CodeError::refused(refusals)) }
+    CodeError::refuse_if_any(refusals).map(|()| nodes)
 }

@@ -38,6 +38,11 @@ impl CodeError {
         CodeError::Refused(messages.into_iter().map(error).collect())
     }
 
+    /// Fails if there is any reason to refuse the code.
+    pub fn refuse_if_any(reasons: Vec<String>) -> Result<(), CodeError> {
+        if reasons.is_empty() { Ok(()) } else { Err(CodeError::refused(reasons)) }
+    }
+
     /// Names the file of the type that was refused. `directory` is empty or ends with a slash.
     pub fn of_rules(error: RulesError, handlers: &HandlerSet, directory: &str) -> CodeError {
         match error {

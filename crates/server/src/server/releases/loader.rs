@@ -75,9 +75,7 @@ impl Loader {
                 .await
                 .map_err(|error| CodeError::Load(config.entities.path.clone(), error))?,
         };
-        if let reasons @ [_, ..] = &retention::not_allowed(config, &handlers)[..] {
-            return Err(CodeError::refused(reasons.to_vec()));
-        }
+        CodeError::refuse_if_any(retention::not_allowed(config, &handlers))?;
         let views = load_views(config, &handlers, &self.store.tables().await?, options).await;
         let views = views.map_err(|error| CodeError::Load(config.views.path.clone(), error))?;
         Ok(Code { handlers, views })
