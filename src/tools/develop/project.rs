@@ -8,7 +8,7 @@ use quokka_core::{EntityType, LogIdentity};
 use quokka_handler::js::{self, LoadError};
 use quokka_handler::{HandlerSet, RandomKey};
 use quokka_server::config::Settings;
-use quokka_server::server::code::{faultless_views, in_directory, js_options, load};
+use quokka_server::server::code::{faultless_views, js_options, load_located};
 use quokka_views::{Definition, Module};
 use std::path::Path;
 
@@ -29,7 +29,7 @@ pub(crate) async fn handlers(
     config: &Settings,
     options: &js::Options,
 ) -> anyhow::Result<HandlerSet> {
-    load(config, options).await.map_err(|error| shown(config.entities.path.as_deref(), error))
+    load_located(config, options).await.map_err(shown)
 }
 
 /// Loads the entity types with the earlier `quokka:documents`, if they use that module.
@@ -43,8 +43,8 @@ pub(crate) async fn earlier_handlers(
     js::load_without_logging(&sources, &directory.display().to_string(), options).await.map(Some)
 }
 
-fn shown(directory: Option<&Path>, error: LoadError) -> anyhow::Error {
-    match in_directory(directory, error) {
+fn shown(error: LoadError) -> anyhow::Error {
+    match error {
         LoadError::Sources(problems) => {
             anyhow!(problems.iter().map(show::problem).collect::<Vec<_>>().join("\n"))
         }
@@ -62,8 +62,7 @@ impl Code {
     pub(crate) async fn load(config: &Settings) -> anyhow::Result<Code> {
         let options = options(config);
         let handlers = handlers(config, &options).await?;
-        let failed = |error| shown(config.views.path.as_deref(), error);
-        let views = faultless_views(config, &handlers, &[], &options).await.map_err(failed)?;
+        let views = faultless_views(config, &handlers, &[], &options).await.map_err(shown)?;
         let of_views = views.iter().flat_map(|view| &view.warnings);
         for warning in handlers.values().flat_map(|handlers| handlers.warnings()).chain(of_views) {
             say(format!("warning: {warning}"));

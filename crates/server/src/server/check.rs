@@ -1,7 +1,7 @@
 //! `quokka check`: runs the checks of a startup without changing anything.
 
 use super::code::{
-    faultless_views, in_directory, js_options, js_options_without_secret, load, refuse_imports,
+    faultless_views, js_options, js_options_without_secret, load, load_located, refuse_imports,
     without_absent_directories,
 };
 use super::error::ServeError;
@@ -41,9 +41,7 @@ pub fn check(config: Settings) -> BoxFuture<'static, Result<String, ServeError>>
         Certificates::load(certificate_files(&config))?;
         // No handler runs, so the database's secret is not needed.
         let options = js_options_without_secret(&config);
-        let handlers = load(&config, &options)
-            .await
-            .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
+        let handlers = load_located(&config, &options).await?;
         let inspection = store::inspect(&store_options(&config)?).await?;
         let tables = &inspection.tables;
         let release = active_release(&config, tables, &options).await?;
@@ -57,11 +55,8 @@ pub fn check(config: Settings) -> BoxFuture<'static, Result<String, ServeError>>
         let (handlers, views) = match release.filter(|_| config.entities.path.is_none()) {
             Some((_, Code { handlers, views })) => (handlers, views),
             None => {
-                let views = faultless_views(&config, &handlers, tables, &options).await;
-                (
-                    handlers,
-                    views.map_err(|error| in_directory(config.views.path.as_deref(), error))?,
-                )
+                let views = faultless_views(&config, &handlers, tables, &options).await?;
+                (handlers, views)
             }
         };
         for handlers in handlers.values() {
@@ -146,14 +141,10 @@ pub fn described<'a>(
 ) -> BoxFuture<'a, Result<Described, ServeError>> {
     Box::pin(async move {
         let options = js_options_without_secret(config);
-        let handlers = load(config, &options)
-            .await
-            .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
+        let handlers = load_located(config, &options).await?;
         let there: Vec<EntityType> =
             served.entities.keys().filter_map(|name| EntityType::new(name).ok()).collect();
-        let views = faultless_views(config, &handlers, &there, &options)
-            .await
-            .map_err(|error| in_directory(config.views.path.as_deref(), error))?;
+        let views = faultless_views(config, &handlers, &there, &options).await?;
         let views = Vec::from_iter(views.iter().map(|view| (&view.name, &*view.definition)));
         Ok(Described::of(&handlers, &views))
     })

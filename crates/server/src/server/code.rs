@@ -46,13 +46,21 @@ pub(super) fn without_absent_directories(mut config: Settings) -> Settings {
 }
 
 /// Loads the entity types in `entities.path`, or the built-in examples.
-pub async fn load(config: &Settings, options: &js::Options) -> Result<HandlerSet, LoadError> {
+pub(super) async fn load(
+    config: &Settings,
+    options: &js::Options,
+) -> Result<HandlerSet, LoadError> {
     let handlers = match &config.entities.path {
         Some(directory) => js::load(directory, options).await?,
         None => js::load_sources(&built_in(), "examples", options).await?,
     };
     generated::modules(&handlers).map_err(LoadError::Sources)?;
     Ok(handlers)
+}
+
+/// Like `load`, but errors name files with their directory.
+pub async fn load_located(config: &Settings, js: &js::Options) -> Result<HandlerSet, LoadError> {
+    load(config, js).await.map_err(|error| in_directory(config.entities.path.as_deref(), error))
 }
 
 /// The views of the queryable types, then the view modules of the configuration. Those may refer to
@@ -93,15 +101,17 @@ pub(super) fn known<'t>(
 }
 
 /// Like [`load_views`], but also fails on errors that would otherwise appear only with events.
+/// Errors name files with their directory.
 pub async fn faultless_views(
     config: &Settings,
     handlers: &HandlerSet,
     others: &[EntityType],
     options: &js::Options,
 ) -> Result<Vec<Module>, LoadError> {
-    let views = load_views(config, handlers, others, options).await?;
+    let located = |error| in_directory(config.views.path.as_deref(), error);
+    let views = load_views(config, handlers, others, options).await.map_err(located)?;
     let problems: Vec<js::Problem> = views.iter().flat_map(|view| view.problems.clone()).collect();
-    if problems.is_empty() { Ok(views) } else { Err(LoadError::Sources(problems)) }
+    if problems.is_empty() { Ok(views) } else { Err(located(LoadError::Sources(problems))) }
 }
 
 fn built_in() -> Sources {
