@@ -98,7 +98,7 @@ fn describe_outside(config: &Settings, handlers: &HandlerSet) -> Result<Vec<Stri
         let signed = if options.keys.is_some() { "signed" } else { "not signed" };
         lines.push(format!("  calls to {name}: {target}, {signed}"));
     }
-    for (name, delivery) in super::deliveries::build(config)? {
+    for (name, delivery) in super::options::deliveries(config)? {
         let types = Vec::from_iter(delivery.types.iter().map(|it| it.as_str())).join(", ");
         lines.push(format!("  the delivery {name} sends {types} to {}", delivery.to));
         for unknown in delivery.types.iter().filter(|it| !handlers.contains_key(*it)) {

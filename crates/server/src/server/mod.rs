@@ -8,7 +8,6 @@
 mod callers;
 mod check;
 pub mod code;
-mod deliveries;
 mod error;
 mod hooks;
 mod local;
@@ -22,14 +21,12 @@ mod signals;
 mod storage;
 mod systemd;
 mod useless_rules;
-mod verify;
 mod warnings;
 
 pub use callers::Reread;
 pub use check::{check, check_documents, described};
 pub use error::ServeError;
 pub use local::Ready;
-pub use options::destinations;
+pub use options::{derived_options, destinations};
 pub use run::{Compiled, Startup, serve};
 pub use storage::store_options;
-pub use verify::derived_options;

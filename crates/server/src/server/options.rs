@@ -1,10 +1,14 @@
 //! Translates the configuration into the options of each component.
 
+use super::code::js_options_without_secret;
 use super::error::ServeError;
 use crate::config::{self, Reuse, Settings, SinkKind};
 use quokka_engine::cluster;
+use quokka_engine::delivery::Delivery;
 use quokka_engine::feed;
 use quokka_engine::partition;
+use quokka_handler::js;
+use quokka_maintenance::verify::DerivedOptions;
 use quokka_platform::calls::{self, Destination, Keys};
 use quokka_platform::tls::{self, Certificates};
 use quokka_platform::traces;
@@ -68,6 +72,16 @@ pub fn destinations(config: &Settings) -> Result<BTreeMap<String, Destination>, 
         all.insert(name.clone(), destination);
     }
     Ok(all)
+}
+
+/// The deliveries of the feed, by name. An application may have built its settings without
+/// `load`.
+pub(super) fn deliveries(config: &Settings) -> Result<BTreeMap<String, Delivery>, ServeError> {
+    let build = |(name, delivery): (&String, &config::Delivery)| {
+        let invalid = |(key, _)| ServeError::Setting(format!("deliveries.{name}.{key}"));
+        Ok((name.clone(), delivery.build(&config.calls).map_err(invalid)?))
+    };
+    config.deliveries.iter().map(build).collect()
 }
 
 pub(super) fn partition_options(config: &Settings, store: &dyn Store) -> partition::Options {
@@ -165,4 +179,13 @@ pub(super) fn sinks(config: &Settings) -> Result<Sinks, ServeError> {
             .map_err(|reason| ServeError::Sink { name: name.clone(), reason })
     };
     config.sinks.iter().map(factory).collect()
+}
+
+/// How `quokka verify` checks derived data under this configuration, with or without views.
+pub fn derived_options(config: &Settings, views: bool) -> Result<DerivedOptions, ServeError> {
+    // Verification replaces the key with that of the database.
+    let js = js_options_without_secret(config);
+    let mut options = DerivedOptions::new(js::Options { dev: false, is_quiet: true, ..js });
+    options.views = views.then(|| sinks(config)).transpose()?;
+    Ok(options)
 }

@@ -244,7 +244,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     tasks.start(background.clone()).await;
     let deliveries =
         Arc::new(Deliveries::new(store.clone(), feed.clone(), cluster.clone(), tasks.clone()));
-    deliveries.configure(super::deliveries::build(&config)?);
+    deliveries.configure(super::options::deliveries(&config)?);
     deliveries.prepare().await;
     let migrator = Migrator { store: store.clone(), cluster: cluster.clone() };
     let parts = releases::Parts {

@@ -81,7 +81,7 @@ impl Reloader {
             self.serving.parts.tasks.set_destinations(destinations);
             rest.calls = self.config.calls.clone();
         }
-        if let Ok(deliveries) = super::deliveries::build(&config) {
+        if let Ok(deliveries) = super::options::deliveries(&config) {
             self.deliveries.configure(deliveries);
             rest.deliveries = self.config.deliveries.clone();
         }
