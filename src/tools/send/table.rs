@@ -19,7 +19,7 @@ pub(super) struct Cell {
     pub is_quoted: bool,
 }
 
-#[derive(Clone, PartialEq)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct Header {
     pub line: u64,
     pub names: Vec<String>,
@@ -89,13 +89,7 @@ impl Table {
         let count = |delimiter: &char| unquoted.trim().matches(*delimiter).count();
         let delimiter = named.or(DELIMITERS.into_iter().max_by_key(count)).unwrap_or(',');
         let is_spaced = unquoted.split(delimiter).skip(1).all(|name| name.starts_with(' '));
-        let header = Header {
-            line: text.line,
-            names: Vec::new(),
-            delimiter,
-            is_quoted: false,
-            metadata: None,
-        };
+        let header = Header { line: text.line, delimiter, ..Header::default() };
         let mut table = Table { header, text, is_spaced };
         let names = table.record(line)?;
         table.header.is_quoted = names.iter().all(|name| name.is_quoted || name.text.is_empty());
