@@ -1,7 +1,7 @@
 //! `quokka check`: runs the checks of a startup without changing anything.
 
 use super::code::{
-    faultless_views, in_directory, js_options, js_options_without_secret, load, refuse_imports,
+    faultless_views, js_options, js_options_without_secret, load, load_located, refuse_imports,
     without_absent_directories,
 };
 use super::error::ServeError;
@@ -41,29 +41,22 @@ pub fn check(config: Settings) -> BoxFuture<'static, Result<String, ServeError>>
         Certificates::load(certificate_files(&config))?;
         // No handler runs, so the database's secret is not needed.
         let options = js_options_without_secret(&config);
-        let handlers = load(&config, &options)
-            .await
-            .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
+        let handlers = load_located(&config, &options).await?;
         let inspection = store::inspect(&store_options(&config)?).await?;
         let tables = &inspection.tables;
         let release = active_release(&config, tables, &options).await?;
         let mut lines = vec![String::from("the configuration and all handlers are valid")];
-        if let (None, reasons @ [_, ..]) =
-            (&release, &retention::not_allowed(&config, &handlers)[..])
-        {
-            return Err(CodeError::refused(reasons.to_vec()).into());
-        }
-        if let Some((number, _)) = &release {
-            lines.push(format!("release {number} is active and loads; files are not served"));
+        match &release {
+            None => CodeError::refuse_if_any(retention::not_allowed(&config, &handlers))?,
+            Some((number, _)) => {
+                lines.push(format!("release {number} is active and loads; files are not served"));
+            }
         }
         let (handlers, views) = match release.filter(|_| config.entities.path.is_none()) {
             Some((_, Code { handlers, views })) => (handlers, views),
             None => {
-                let views = faultless_views(&config, &handlers, tables, &options).await;
-                (
-                    handlers,
-                    views.map_err(|error| in_directory(config.views.path.as_deref(), error))?,
-                )
+                let views = faultless_views(&config, &handlers, tables, &options).await?;
+                (handlers, views)
             }
         };
         for handlers in handlers.values() {
@@ -105,7 +98,7 @@ fn describe_outside(config: &Settings, handlers: &HandlerSet) -> Result<Vec<Stri
         let signed = if options.keys.is_some() { "signed" } else { "not signed" };
         lines.push(format!("  calls to {name}: {target}, {signed}"));
     }
-    for (name, delivery) in super::deliveries::build(config)? {
+    for (name, delivery) in super::options::deliveries(config)? {
         let types = Vec::from_iter(delivery.types.iter().map(|it| it.as_str())).join(", ");
         lines.push(format!("  the delivery {name} sends {types} to {}", delivery.to));
         for unknown in delivery.types.iter().filter(|it| !handlers.contains_key(*it)) {
@@ -136,7 +129,7 @@ async fn active_release(
     let pointer = store::code::rules::pointer(&*store).await.map_err(RulesError::from)?;
     let Some(id) = pointer.id else { return Ok(None) };
     let (config, options) = (Arc::new(config.clone()), options.clone());
-    let code = Loader { config, options, store, deploys: false }.release(id, true).await?;
+    let code = Loader { config, options, store }.release(id, true).await?;
     Ok(Some((pointer.number, code)))
 }
 
@@ -148,14 +141,10 @@ pub fn described<'a>(
 ) -> BoxFuture<'a, Result<Described, ServeError>> {
     Box::pin(async move {
         let options = js_options_without_secret(config);
-        let handlers = load(config, &options)
-            .await
-            .map_err(|error| in_directory(config.entities.path.as_deref(), error))?;
+        let handlers = load_located(config, &options).await?;
         let there: Vec<EntityType> =
             served.entities.keys().filter_map(|name| EntityType::new(name).ok()).collect();
-        let views = faultless_views(config, &handlers, &there, &options)
-            .await
-            .map_err(|error| in_directory(config.views.path.as_deref(), error))?;
+        let views = faultless_views(config, &handlers, &there, &options).await?;
         let views = Vec::from_iter(views.iter().map(|view| (&view.name, &*view.definition)));
         Ok(Described::of(&handlers, &views))
     })

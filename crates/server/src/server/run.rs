@@ -9,10 +9,10 @@ use super::options::{
     certificate_files, destinations, feed_options, http_options, partition_options, sinks,
     trace_options,
 };
-use super::ownership::{ArchivePolicy, join_cluster, own_url, view_parts};
+use super::ownership::{join_cluster, own_url, view_parts};
 use super::releases::{self, Code, CodeError, Loader, Serving};
 use super::replica::Watched;
-use super::retention::Removal;
+use super::retention::ArchivePolicy;
 use super::signals::{Reloader, wait_for_shutdown};
 use super::storage::{open_store, retry_within};
 use super::systemd::{extending_timeout, notify};
@@ -26,7 +26,7 @@ use quokka_engine::partition::Partitions;
 use quokka_engine::rules::{Migrator, Occasion, RuleActivator, RulesError, scan_for_expiry};
 use quokka_engine::tasks::{self, Tasks};
 use quokka_handler::native::{Entity, EntityError};
-use quokka_handler::{HandlerSet, RandomKey, js, uses_graph};
+use quokka_handler::{HandlerSet, RandomKey, uses_graph};
 use quokka_maintenance::archive::{self, Archiver};
 use quokka_maintenance::erasure::{CallerEraser, Eraser};
 use quokka_platform::access::Callers;
@@ -151,10 +151,7 @@ pub(super) fn is_transient(error: &store::StoreError) -> bool {
     matches!(error, store::StoreError::Unavailable(_))
 }
 
-async fn open_archive(
-    config: &Settings,
-    store: &Arc<dyn Store>,
-) -> Result<Arc<Archive>, ServeError> {
+async fn open_archive(Loader { config, store, .. }: &Loader) -> Result<Arc<Archive>, ServeError> {
     let directory = config
         .archive
         .url
@@ -181,20 +178,11 @@ async fn open_archive(
 }
 
 /// Without `archive.url`, it only applies retention.
-fn archiver(
-    config: &Settings,
-    archive: &Arc<Archive>,
-    store: &Arc<dyn Store>,
-    policy: Arc<ArchivePolicy>,
-    deliveries: &Arc<Deliveries>,
-) -> Arc<Archiver> {
-    let (settings, log) = (config.archive.clone(), policy.cluster.router().partitions().log());
-    let options = archive::Options { after: settings.after, every: settings.every };
-    let archiver =
-        Archiver::new(archive.clone(), log.clone(), store.clone(), options, policy.clone());
-    let removal =
-        Removal { settings, is_dev: config.handlers.dev, policy, deliveries: deliveries.clone() };
-    Arc::new(archiver.with_removal(Arc::new(removal)))
+fn archiver(archive: &Arc<Archive>, store: &Arc<dyn Store>, policy: ArchivePolicy) -> Archiver {
+    let policy = Arc::new(policy);
+    let log = policy.cluster.router().partitions().log().clone();
+    let options = archive::Options { after: policy.settings.after, every: policy.settings.every };
+    Archiver::new(archive.clone(), log, store.clone(), options, policy.clone()).with_removal(policy)
 }
 
 async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
@@ -216,17 +204,15 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     let metrics = install_metrics(&config)?;
     trace_options(&config).map(Tracer::install).transpose()?;
     let certificates = Arc::new(Certificates::load(certificate_files(&config))?);
-    let js = js_options(&config, RandomKey::of(store.identity()));
     let loader = Loader {
         config: Arc::new(without_absent_directories(config.clone())),
-        options: js.clone(),
+        options: js_options(&config, RandomKey::of(store.identity())),
         store: store.clone(),
-        deploys: config.handlers.deploy,
     };
     let is_compiled = compiled.is_some();
     let (code, pointer) = prepare_code(&loader, compiled, compiled_views).await?;
     let digest = code.manifest().digest();
-    let archive = open_archive(&config, &store).await?;
+    let archive = open_archive(&loader).await?;
     let partitions = Partitions::on(
         Log::with_archive(store.clone(), archive.clone()),
         partition_options(&config, &*store),
@@ -235,7 +221,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     )
     .with_job_filters(store.clone(), http::job_filter);
     let watched = Watched::start(&config, &store, partitions.log())?;
-    let activator = start_activator(&config, &store, &partitions, &js, pointer).await?;
+    let activator = start_activator(&loader, &partitions, pointer).await?;
     let listener = bind(&config.listen).await?;
     let address = listener.local_addr()?;
     let operators = listen_for_operators(&config).await?;
@@ -248,12 +234,8 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     hooks::activate(&hooks, &config)?;
     releases::report_at_startup(&partitions.handlers(), &code.views, &hooks);
     let arrival = pointer.id.map_or(at_start(&config).1, Arrival::Release);
-    let views = Views::start(
-        view_parts(&config, &feed, &cluster, &store, sinks, &js),
-        code.views,
-        &code.handlers,
-        arrival,
-    );
+    let view_parts = view_parts(&loader, &feed, &cluster, sinks);
+    let views = Views::start(view_parts, code.views, &code.handlers, arrival);
     views.wait_until_running(VIEWS_MAX).await;
     let background = CancellationToken::new();
     let task_options = tasks::Options { running_max: config.tasks.running_max };
@@ -262,7 +244,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     tasks.start(background.clone()).await;
     let deliveries =
         Arc::new(Deliveries::new(store.clone(), feed.clone(), cluster.clone(), tasks.clone()));
-    deliveries.configure(super::deliveries::build(&config)?);
+    deliveries.configure(super::options::deliveries(&config)?);
     deliveries.prepare().await;
     let migrator = Migrator { store: store.clone(), cluster: cluster.clone() };
     let parts = releases::Parts {
@@ -290,8 +272,14 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
                 scan_for_expiry(it.store, it.cluster, allowed)
             }),
     ];
-    let policy = Arc::new(ArchivePolicy { cluster: cluster.clone(), views: views.clone() });
-    let archiver = archiver(&config, &archive, &store, policy, &deliveries);
+    let policy = ArchivePolicy {
+        settings: config.archive.clone(),
+        is_dev: config.handlers.dev,
+        cluster: cluster.clone(),
+        views: views.clone(),
+        deliveries: deliveries.clone(),
+    };
+    let archiver = Arc::new(archiver(&archive, &store, policy));
     let state = (archiver.clone(), background.clone());
     components
         .push(Component::Archive.spawn(state, |(it, stop)| async move { it.follow(stop).await }));
@@ -312,8 +300,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
         Component::Erasure.spawn(caller_eraser, |it| async move { it.follow().await }),
         Component::Certificates.spawn(certificates.clone(), Certificates::follow),
     ];
-    let reloadable = (!is_compiled).then(|| serving.clone());
-    let reload = reloadable.clone().map(reload);
+    let reload = (!is_compiled).then(|| reload(serving.clone()));
     let ready = ready.zip(reload.clone());
     let app = App {
         callers: callers.clone(),
@@ -333,31 +320,26 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
         metrics,
         identity: store.identity().clone(),
         operators,
-        releases: Some(serving),
-        hooks: hooks.clone(),
+        releases: Some(serving.clone()),
+        hooks,
         deliveries: Some(deliveries.clone()),
     };
     http::catch_up_clock(&app).await;
     let (stopping, stopped) = oneshot::channel();
     let reloader = Reloader {
         config: config.clone(),
-        hooks,
-        deliveries,
-        partitions: partitions.clone(),
         callers: callers.clone(),
         reread,
         certificates,
-        code: reloadable,
-        store: store.clone(),
+        serving,
         replica: watched,
-        tasks: tasks.clone(),
-        views: views.clone(),
+        deliveries,
     };
     let shutdown = wait_for_shutdown(cluster.clone(), app.health.clone(), reloader, stopping)?;
     // Serve immediately: the node must be reachable at its own URL before it is ready.
     let (served, ()) = tokio::join!(
         http::serve(listener, app, shutdown),
-        announce(&config, &cluster, &partitions, store.engine(), address, ready)
+        announce(&config, &cluster, store.engine(), address, ready)
     );
     served?;
     let (since, refused) = stopped.await.unwrap_or_else(|_| (Instant::now(), None));
@@ -365,7 +347,7 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     tasks.finish_calls(grace_left / 2).await;
     background.cancel();
     drop(components);
-    finish(&cluster, &partitions, &views, since, config.shutdown.grace).await;
+    finish(&cluster, &views, since, config.shutdown.grace).await;
     tracing::info!("stopped");
     refused.map_or(Ok(()), |error| Err(ServeError::Cluster(error)))
 }
@@ -380,13 +362,11 @@ fn at_start(config: &Settings) -> (Occasion, Arrival) {
 
 /// Activates the partitions' handlers, before any command arrives.
 async fn start_activator(
-    config: &Settings,
-    store: &Arc<dyn Store>,
+    Loader { config, options, store }: &Loader,
     partitions: &Partitions,
-    js: &js::Options,
     pointer: Pointer,
 ) -> Result<Arc<RuleActivator>, RulesError> {
-    let activator = RuleActivator::new(store.clone(), partitions.clone(), js.clone());
+    let activator = RuleActivator::new(store.clone(), partitions.clone(), options.clone());
     if let Some(id) = pointer.id {
         activator.serve_release(HandlerSet::clone(&partitions.handlers()), id).await;
         return Ok(Arc::new(activator));
@@ -439,13 +419,12 @@ async fn listen_for_operators(config: &Settings) -> Result<Option<TcpListener>, 
 async fn announce(
     config: &Settings,
     cluster: &Cluster,
-    partitions: &Partitions,
     storage: String,
     address: SocketAddr,
     ready: Option<(oneshot::Sender<Ready>, Reload)>,
 ) {
     if cluster.is_reachable().await {
-        let handlers = partitions.handlers();
+        let handlers = cluster.router().partitions().handlers();
         let with_code = handlers.iter().filter(|(_, code)| !code.is_retired());
         let types: Vec<&str> = with_code.map(|(name, _)| name.as_str()).collect();
         callers::announce(&config.auth);
@@ -467,16 +446,10 @@ async fn announce(
 }
 
 /// Drains the accepted commands and stops the views.
-async fn finish(
-    cluster: &Cluster,
-    partitions: &Partitions,
-    views: &Views,
-    since: Instant,
-    grace: Duration,
-) {
+async fn finish(cluster: &Cluster, views: &Views, since: Instant, grace: Duration) {
     let emptied = async {
         cluster.leave().await;
-        timeout_at(since + grace, partitions.shut_down()).await
+        timeout_at(since + grace, cluster.router().partitions().shut_down()).await
     };
     // A view's next owner reapplies whatever is not written by the deadline. Views stop
     // concurrently, so that a hung sink does not delay the commands.
