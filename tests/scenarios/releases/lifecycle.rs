@@ -124,8 +124,12 @@ async fn a_refused_deploy_changes_nothing_and_says_why() {
     deploy(&[], true, &["release 3 is active", warnings[1]]);
     node.cli(&["rollback", "1"], true, &["release 4 is active", "removed added", warnings[0]]);
     node.cli(&["releases"], true, &["release 4 is active", "première", "allowed: callers, tasks"]);
-    let (is_fine, checked) = without_files(&db).run(&["check", "--documents"]);
-    assert!(is_fine && checked.contains("release 4 is active") && checked.contains("shop: 1 doc"));
+    let absent = code.0.path().join("absent").display().to_string();
+    for setup in [without_files(&db), without_files(&db).set("entities.path", &absent)] {
+        let (is_fine, checked) = setup.run(&["check", "--documents"]);
+        assert!(is_fine && checked.contains("release 4 is active"), "{checked}");
+        assert!(checked.contains("shop: 1 doc"), "{checked}");
+    }
     node.cli(&["releases", "off"], true, &["no release is active"]);
 }
 

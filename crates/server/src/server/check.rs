@@ -1,7 +1,7 @@
 //! `quokka check`: runs the checks of a startup without changing anything.
 
 use super::code::{
-    faultless_views, js_options, js_options_without_secret, load, load_located, refuse_imports,
+    faultless_views, js_options, js_options_without_secret, load_located, refuse_imports,
     without_absent_directories,
 };
 use super::error::ServeError;
@@ -154,8 +154,9 @@ pub fn described<'a>(
 /// documents that fail.
 pub fn check_documents(config: &Settings) -> BoxFuture<'_, Result<(String, u64), ServeError>> {
     Box::pin(async move {
+        let config = &without_absent_directories(config.clone());
         let options = js_options_without_secret(config);
-        let handlers = load(config, &options).await?;
+        let handlers = load_located(config, &options).await?;
         let tables = store::inspect(&store_options(config)?).await?.tables;
         if tables.is_empty() {
             return Ok(("there are no documents".into(), 0));
