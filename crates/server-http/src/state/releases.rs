@@ -11,15 +11,11 @@ use quokka_storage::store::code::sources::Files;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The body of `POST /v1/admin/releases`.
-pub type ReleaseRequest = Request<Override>;
-/// A [`ReleaseRequest`] that cannot override the check of hooks.
-pub type DeployRequest = Request<Check>;
-
-/// A deploy or a rollback. It has either `entities` or `rollback`.
-#[derive(Debug, Serialize, Deserialize)]
+/// The body of `POST /v1/admin/releases`: a deploy or a rollback. It has either `entities` or
+/// `rollback`.
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Request<C> {
+pub struct ReleaseRequest {
     /// The files of the entities directory.
     pub entities: Files,
     /// The files of the views directory, and those that they import from outside it.
@@ -33,23 +29,7 @@ pub struct Request<C> {
     /// Whether to check all documents, and not only the most recently changed ones.
     pub documents: bool,
     /// The checks whose findings are only warnings.
-    pub allow: Vec<C>,
-}
-
-impl<C> Default for Request<C> {
-    fn default() -> Request<C> {
-        let (entities, views, rollback, note, dry_run, documents, allow) = Default::default();
-        Request { entities, views, rollback, note, dry_run, documents, allow }
-    }
-}
-
-impl<C> Request<C> {
-    /// The same request with the checks that `convert` returns.
-    pub fn convert<D>(self, convert: impl Fn(C) -> Option<D>) -> Request<D> {
-        let Request { entities, views, rollback, note, dry_run, documents, allow } = self;
-        let allow = allow.into_iter().filter_map(convert).collect();
-        Request { entities, views, rollback, note, dry_run, documents, allow }
-    }
+    pub allow: Vec<Override>,
 }
 
 /// A check that a caller may override.
@@ -89,25 +69,6 @@ impl Override {
             Override::Expiry => "expiry",
         }
     }
-}
-
-impl From<Check> for Override {
-    fn from(check: Check) -> Override {
-        match check {
-            Check::Callers => Override::Callers,
-            Check::Tasks => Override::Tasks,
-        }
-    }
-}
-
-/// The [`Override`]s of a [`DeployRequest`]. Programs match it exhaustively, so it cannot grow.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Check {
-    /// No change breaks callers.
-    Callers,
-    /// The code can run all pending timers and calls.
-    Tasks,
 }
 
 /// The result of a deploy, a rollback or `releases off`.
@@ -221,22 +182,15 @@ pub trait ReleaseService: Send + Sync {
     fn is_enabled(&self) -> bool;
 
     /// Checks and activates a release. After `Invalid`, nothing has changed. After `Unavailable`,
-    /// the release may be active, and a retry is safe.
-    async fn deploy(
-        &self,
-        request: DeployRequest,
-        caller: Option<&str>,
-    ) -> Result<Deployed, ReloadError>;
-
-    /// Like `deploy`, with all overrides. A dry run may be cancelled, and may run concurrently
-    /// with a deploy.
+    /// the release may be active, and a retry is safe. A dry run may be cancelled, and may run
+    /// concurrently with a deploy.
     async fn publish(
         &self,
         request: ReleaseRequest,
         caller: Option<&str>,
     ) -> Result<Deployed, ReloadError>;
 
-    /// Returns all nodes to their files. It fails like `deploy`.
+    /// Returns all nodes to their files. It fails like `publish`.
     async fn turn_off(&self, dry_run: bool) -> Result<Deployed, ReloadError>;
 
     /// The newest releases, at most `limit`.

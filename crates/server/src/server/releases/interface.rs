@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use quokka_core::NodeId;
 use quokka_server_http::ReloadError;
 use quokka_server_http::releases::{
-    CodeRequest, CodeResponse, DeployRequest, Deployed, OwnFiles, ReleaseRequest, ReleaseService,
-    Releases, ServedCode,
+    CodeRequest, CodeResponse, Deployed, OwnFiles, ReleaseRequest, ReleaseService, Releases,
+    ServedCode,
 };
 use quokka_storage::store::StoreError;
 use std::collections::BTreeMap;
@@ -16,14 +16,6 @@ use std::collections::BTreeMap;
 impl ReleaseService for Serving {
     fn is_enabled(&self) -> bool {
         self.parts.loader.config.handlers.deploy && !self.parts.is_compiled
-    }
-
-    async fn deploy(
-        &self,
-        request: DeployRequest,
-        caller: Option<&str>,
-    ) -> Result<Deployed, ReloadError> {
-        self.publish(request.convert(|check| Some(check.into())), caller).await
     }
 
     async fn publish(
