@@ -1,10 +1,10 @@
 //! `quokka archive`: runs, verifies, lists or restores the archive of a server. The tables are the
 //! `Display` of [`ArchiveStatus`] and [`Files`].
 
-use crate::tools::client::{Client, Trust};
+use crate::tools::client::{Client, Remote};
 use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
 use anyhow::ensure;
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use quokka_maintenance::archive::status::{ArchiveStatus, Files, Operation, Sizes};
 
 const PATH: &str = "/v1/admin/archive";
@@ -23,24 +23,6 @@ Examples:
   # Turn the archive off, after setting archive.after to \"100years\" on all servers
   quokka archive restore";
 
-/// The arguments of `quokka archive`.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct ArchiveArgs {
-    /// The action
-    #[command(subcommand)]
-    pub action: ArchiveAction,
-    /// Server URL
-    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865", global = true)]
-    #[arg(env = "QUOKKA_URL", hide_env_values = true)]
-    pub url: String,
-    /// Credentials
-    #[command(flatten)]
-    pub trust: Trust,
-    /// Print the response as one line of JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-}
-
 /// The actions of `quokka archive`.
 #[derive(Debug, Clone, Copy, Subcommand)]
 pub(crate) enum ArchiveAction {
@@ -58,20 +40,20 @@ pub(crate) enum ArchiveAction {
     Restore,
 }
 
-pub(super) async fn run(args: &ArchiveArgs) -> anyhow::Result<()> {
-    let client = args.trust.client(&args.url)?;
-    let (action, success) = match args.action {
+pub(super) async fn run(Remote { action, server }: &Remote<ArchiveAction>) -> anyhow::Result<()> {
+    let client = server.client()?;
+    let (task, success) = match action {
         ArchiveAction::List { files: false } => {
             let status: Sizes = match client.get(&format!("{PATH}?sizes=true")).await {
                 // Servers before 0.25.0 reject the parameter.
                 Err(error) if error.problem()["status"] == 400 => client.get(PATH).await?,
                 sizes => sizes?,
             };
-            return print_response(args.json, &status, &status);
+            return print_response(server.json, &status, &status);
         }
         ArchiveAction::List { files: true } => {
             let files: Files = client.get(&format!("{PATH}/files")).await?;
-            return print_response(args.json, &files, &files);
+            return print_response(server.json, &files, &files);
         }
         ArchiveAction::Run => ("run", "were archived"),
         ArchiveAction::Verify => ("verify", "were verified, and no damage was found"),
@@ -79,12 +61,12 @@ pub(super) async fn run(args: &ArchiveArgs) -> anyhow::Result<()> {
             ("restore", "were restored to the database; the archive files are no longer needed")
         }
     };
-    let job = run_operation(&client, action).await?;
-    let text = match args.action {
+    let job = run_operation(&client, task).await?;
+    let text = match action {
         ArchiveAction::Verify if !job.damaged.is_empty() => job.damaged.join("\n"),
         _ => format!("{} events {success}", job.events),
     };
-    print_response(args.json, &job, text)?;
+    print_response(server.json, &job, text)?;
     ensure!(job.damaged.is_empty(), "{} files are damaged", job.damaged.len());
     Ok(())
 }

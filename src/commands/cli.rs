@@ -7,6 +7,7 @@ use super::{
     archive, bench, cert, cluster, config, delivery, explain, failures, jobs, migrate, new, serve,
     tasks, token, verify, view,
 };
+use crate::tools::client::{Remote, RemoteFlags};
 use crate::tools::settings::ServerFlags;
 use clap::{Parser, Subcommand};
 use std::pin::Pin;
@@ -80,7 +81,7 @@ pub(crate) enum Command {
     },
     /// Wait until all documents are migrated, and retry those that failed
     #[command(alias = "reshape", after_help = migrate::EXAMPLES)]
-    Migrate(cluster::ClusterArgs),
+    Migrate(RemoteFlags),
     /// Print the effective configuration, with defaults and without passwords
     #[command(after_help = config::EXAMPLES)]
     Config(ServerFlags),
@@ -107,10 +108,10 @@ pub(crate) enum Command {
     Failures(failures::FailuresArgs),
     /// Show the status of a cluster, as seen by one node
     #[command(after_help = cluster::EXAMPLES)]
-    Cluster(cluster::ClusterArgs),
+    Cluster(RemoteFlags),
     /// Manage the archive: run, verify, list, restore
     #[command(after_help = archive::EXAMPLES)]
-    Archive(archive::ArchiveArgs),
+    Archive(Remote<archive::ArchiveAction>),
     /// Check the event log and its derived data for holes and other damage
     #[command(after_help = verify::EXAMPLES)]
     Verify(verify::VerifyArgs),
@@ -125,10 +126,10 @@ pub(crate) enum Command {
     Token(token::TokenArgs),
     /// List, rebuild or drop views; retry or skip dead letters
     #[command(after_help = view::EXAMPLES)]
-    View(view::ViewArgs),
+    View(Remote<view::ViewAction>),
     /// List, run or cancel pending timers and calls; release calls after a restore
     #[command(after_help = tasks::EXAMPLES)]
-    Tasks(tasks::TasksArgs),
+    Tasks(Remote<tasks::TasksAction>),
     /// Create TLS certificates for servers, cluster nodes and clients
     #[command(after_help = cert::EXAMPLES)]
     Cert(cert::CertArgs),

@@ -1,10 +1,9 @@
 //! `quokka cluster`: shows the cluster as one node sees it. The table is the `Display` of
 //! [`quokka_engine::cluster::Status`].
 
-use crate::tools::client::{QUICK_RESPONSE_WITHIN, Trust};
+use crate::tools::client::{QUICK_RESPONSE_WITHIN, RemoteFlags};
 use crate::tools::terminal::print_response;
 use anyhow::Context;
-use clap::Args;
 use quokka_server_http::releases::{ServedCode, StatusWithCode};
 use std::collections::BTreeMap;
 use tokio::time::timeout;
@@ -20,23 +19,8 @@ Examples:
   # Query another node, and print JSON
   quokka cluster --url http://10.0.0.2:9865 --json";
 
-/// The arguments of `quokka cluster`, and of other subcommands that call one node.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct ClusterArgs {
-    /// URL of any node
-    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865")]
-    #[arg(env = "QUOKKA_URL", hide_env_values = true)]
-    pub url: String,
-    /// Credentials
-    #[command(flatten)]
-    pub trust: Trust,
-    /// Print the response as one line of JSON
-    #[arg(long)]
-    pub json: bool,
-}
-
-pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
-    let client = args.trust.client(&args.url)?;
+pub(super) async fn run(args: &RemoteFlags) -> anyhow::Result<()> {
+    let client = args.client()?;
     let response =
         timeout(QUICK_RESPONSE_WITHIN, client.get::<StatusWithCode>("/v1/cluster")).await;
     let status = response.context("the request to the node timed out")??;

@@ -1,7 +1,7 @@
 //! `quokka delivery`: shows the deliveries of the feed, or resets or drops one.
 
-use super::cluster::ClusterArgs;
 use super::tasks::escaped;
+use crate::tools::client::RemoteFlags;
 use crate::tools::terminal::{counted, print_response};
 use clap::Subcommand;
 use quokka_engine::delivery::{Status, Statuses};
@@ -22,7 +22,7 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeliveryAction {
     /// List all deliveries and their status
-    List(ClusterArgs),
+    List(RemoteFlags),
     /// Make a delivery continue at another position
     #[command(after_help = EXAMPLES)]
     Reset {
@@ -32,34 +32,33 @@ pub(crate) enum DeliveryAction {
         #[arg(long, value_name = "POSITION")]
         since: String,
         #[command(flatten)]
-        server: ClusterArgs,
+        server: RemoteFlags,
     },
     /// Forget the position of a delivery whose section was removed, so that retention continues
     Drop {
         /// Name of the delivery
         name: String,
         #[command(flatten)]
-        server: ClusterArgs,
+        server: RemoteFlags,
     },
 }
 
 pub(super) async fn run(action: DeliveryAction) -> anyhow::Result<()> {
     match action {
         DeliveryAction::List(server) => {
-            let all: Statuses =
-                server.trust.client(&server.url)?.get("/v1/admin/deliveries").await?;
+            let all: Statuses = server.client()?.get("/v1/admin/deliveries").await?;
             print_response(server.json, &all, table(&all.deliveries))
         }
         DeliveryAction::Reset { name, since, server } => {
             let path =
                 format!("/v1/admin/deliveries/{}/reset?since={}", escaped(&name), escaped(&since));
-            let response: Value = server.trust.client(&server.url)?.post(&path, &()).await?;
+            let response: Value = server.client()?.post(&path, &()).await?;
             let left = counted(&response["lag_events"], "event");
             print_response(server.json, &response, format!("{name} was reset; {left} left"))
         }
         DeliveryAction::Drop { name, server } => {
             let path = format!("/v1/admin/deliveries/{}", escaped(&name));
-            let response: Value = server.trust.client(&server.url)?.delete(&path).await?;
+            let response: Value = server.client()?.delete(&path).await?;
             print_response(server.json, &response, format!("{name} was dropped"))
         }
     }

@@ -1,7 +1,7 @@
 //! `quokka failures`: lists the recent failures of all nodes.
 
-use super::cluster::ClusterArgs;
 use super::tasks::escaped;
+use crate::tools::client::RemoteFlags;
 use crate::tools::terminal::{counted, print_response};
 use clap::Args;
 use quokka_engine::failures::{Group, Kind};
@@ -23,12 +23,12 @@ pub(crate) struct FailuresArgs {
     #[arg(long)]
     entity: Option<String>,
     #[command(flatten)]
-    server: ClusterArgs,
+    server: RemoteFlags,
 }
 
 pub(super) async fn run(FailuresArgs { entity, server }: FailuresArgs) -> anyhow::Result<()> {
     let query = entity.map(|entity| format!("?entity={}", escaped(&entity))).unwrap_or_default();
-    let client = server.trust.client(&server.url)?;
+    let client = server.client()?;
     let list: FailureList = client.get(&format!("/v1/admin/failures{query}")).await?;
     let mut parts = Vec::from_iter(list.failures.iter().map(describe));
     let hint = if query.is_empty() { "" } else { "; also check the entities that it waits for" };

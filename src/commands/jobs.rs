@@ -1,8 +1,7 @@
 //! `quokka jobs`: lists, shows, resumes or cancels jobs.
 
-use super::cluster::ClusterArgs;
 use super::tasks::escaped;
-use crate::tools::client::Client;
+use crate::tools::client::{Client, RemoteFlags};
 use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
 use anyhow::Context;
 use clap::{Args, Subcommand};
@@ -27,7 +26,7 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobsAction {
     /// List the newest jobs
-    List(ClusterArgs),
+    List(RemoteFlags),
     /// Show the progress of one job
     Show(NamedJob),
     /// Let a job continue after a migration of its type
@@ -42,7 +41,7 @@ pub(crate) struct NamedJob {
     /// Name of the job
     name: String,
     #[command(flatten)]
-    server: ClusterArgs,
+    server: RemoteFlags,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -55,7 +54,7 @@ pub(super) async fn run(action: JobsAction) -> anyhow::Result<()> {
     | JobsAction::Show(NamedJob { server, .. })
     | JobsAction::Resume(NamedJob { server, .. })
     | JobsAction::Cancel(NamedJob { server, .. })) = &action;
-    let client = server.trust.client(&server.url)?;
+    let client = server.client()?;
     let job = match &action {
         JobsAction::List(_) => {
             let list: JobList = client.get("/v1/admin/jobs").await?;

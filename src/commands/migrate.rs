@@ -1,6 +1,6 @@
 //! `quokka migrate`: waits until a server has migrated all documents, and retries failed ones.
 
-use super::cluster::ClusterArgs;
+use crate::tools::client::RemoteFlags;
 use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
 use anyhow::ensure;
 use quokka_engine::rules::{Status, TypeStatus};
@@ -18,8 +18,8 @@ Examples:
   # Wait on another server, and print the result as JSON
   quokka migrate --url http://10.0.0.2:9865 --json";
 
-pub(super) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
-    let client = args.trust.client(&args.url)?;
+pub(super) async fn run(args: &RemoteFlags) -> anyhow::Result<()> {
+    let client = args.client()?;
     let mut status: Status = client.post(PATH, &()).await?;
     let bar = progress_bar(None, "{pos} documents, {per_sec:0}");
     while status.entity_types.iter().any(|one| !one.done) {

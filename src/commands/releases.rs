@@ -1,8 +1,7 @@
 //! `quokka deploy`, `rollback` and `releases`. They upload files and print results; the server runs
 //! all checks.
 
-use super::cluster::ClusterArgs;
-use crate::tools::client::{Client, RequestError};
+use crate::tools::client::{Client, RemoteFlags, RequestError};
 use crate::tools::settings::{self, ProjectFlags};
 use crate::tools::terminal::{counted, print_response, progress_bar};
 use anyhow::{Context, anyhow};
@@ -87,7 +86,7 @@ pub(crate) enum ReleaseCommand {
         #[arg(long, value_name = "N", default_value_t = 20)]
         limit: usize,
         #[command(flatten)]
-        server: ClusterArgs,
+        server: RemoteFlags,
     },
 }
 
@@ -112,7 +111,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "CHECKS", value_delimiter = ',', value_parser = check())]
     allow: Vec<Override>,
     #[command(flatten)]
-    server: ClusterArgs,
+    server: RemoteFlags,
 }
 
 fn check() -> impl TypedValueParser<Value = Override> {
@@ -127,12 +126,12 @@ pub(super) async fn run(command: ReleaseCommand) -> anyhow::Result<()> {
             deploy(ReleaseRequest { rollback: Some(release), ..Default::default() }, options).await
         }
         ReleaseCommand::Releases { action: None, limit, server, .. } => {
-            let client = server.trust.client(&server.url)?;
+            let client = server.client()?;
             let releases: Releases = client.get(&format!("{PATH}?limit={limit}")).await?;
             print_response(server.json, &releases, listing(&releases))
         }
         ReleaseCommand::Releases { action: Some(Action::Off), dry_run, server, .. } => {
-            let client = server.trust.client(&server.url)?;
+            let client = server.client()?;
             let path = format!("{PATH}?dry_run={dry_run}");
             let result: Deployed = client.delete(&path).await.map_err(with_errors)?;
             let headline = if dry_run && result.changed { PASSED } else { NO_RELEASE };
@@ -165,7 +164,7 @@ fn read(project: &ProjectFlags) -> anyhow::Result<ReleaseRequest> {
 async fn deploy(code: ReleaseRequest, options: Options) -> anyhow::Result<()> {
     let Options { note, dry_run, documents, allow, server } = options;
     let request = ReleaseRequest { note, dry_run, documents, allow, ..code };
-    let client = server.trust.client(&server.url)?;
+    let client = server.client()?;
     let result: Deployed = tokio::select! {
         result = client.post(PATH, &request) => result.map_err(with_errors)?,
         never = show_progress(&client) => match never {},

@@ -1,7 +1,7 @@
 //! `quokka tasks`: lists, runs or cancels pending timers and calls. The table is the `Display` of
 //! [`TaskList`].
 
-use crate::tools::client::{Client, Trust};
+use crate::tools::client::{Client, Remote};
 use crate::tools::terminal::print_response;
 use anyhow::Context;
 use clap::{Args, Subcommand};
@@ -28,24 +28,6 @@ Examples:
   quokka tasks cancel order/o-1 expire
   # Release the held calls after restoring a backup
   quokka tasks release";
-
-/// The arguments of `quokka tasks`.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct TasksArgs {
-    /// The action
-    #[command(subcommand)]
-    pub action: TasksAction,
-    /// Server URL; use the admin.listen address if one is configured
-    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865", global = true)]
-    #[arg(env = "QUOKKA_URL", hide_env_values = true)]
-    pub url: String,
-    /// Credentials
-    #[command(flatten)]
-    pub trust: Trust,
-    /// Print the response as one line of JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-}
 
 /// The actions of `quokka tasks`.
 #[derive(Debug, Clone, Subcommand)]
@@ -89,13 +71,13 @@ pub(crate) struct NamedTask {
     pub name: String,
 }
 
-pub(super) async fn run(args: &TasksArgs) -> anyhow::Result<()> {
-    let client = args.trust.client(&args.url)?;
+pub(super) async fn run(Remote { action, server }: &Remote<TasksAction>) -> anyhow::Result<()> {
+    let client = server.client()?;
     let response: Value;
-    let text = match &args.action {
+    let text = match action {
         TasksAction::List(filter) => {
             let list = list(&client, filter).await?;
-            return print_response(args.json, &list, &list);
+            return print_response(server.json, &list, &list);
         }
         TasksAction::Run(task) => {
             response = client.post(&format!("{}/run", path(task)?), &()).await?;
@@ -116,7 +98,7 @@ pub(super) async fn run(args: &TasksArgs) -> anyhow::Result<()> {
                 .into()
         }
     };
-    print_response(args.json, &response, text)
+    print_response(server.json, &response, text)
 }
 
 fn path(NamedTask { entity, name }: &NamedTask) -> anyhow::Result<String> {

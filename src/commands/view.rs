@@ -2,10 +2,10 @@
 //! table is the `Display` of [`ViewsStatus`].
 
 use super::tasks::escaped;
-use crate::tools::client::{Client, Trust};
+use crate::tools::client::{Client, Remote};
 use crate::tools::terminal::{PROGRESS_EVERY, print_response, progress_bar};
 use anyhow::{Context, ensure};
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use quokka_views::status::ViewsStatus;
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -25,24 +25,6 @@ Examples:
   quokka view skip account_by_owner --entity account/alice
   # Remove the stored copies of a type's documents, after removing its `query` export
   quokka view drop _product";
-
-/// The arguments of `quokka view`.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct ViewArgs {
-    /// The action
-    #[command(subcommand)]
-    pub action: ViewAction,
-    /// Server URL
-    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865", global = true)]
-    #[arg(env = "QUOKKA_URL", hide_env_values = true)]
-    pub url: String,
-    /// Credentials
-    #[command(flatten)]
-    pub trust: Trust,
-    /// Print the response as one line of JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-}
 
 /// The actions of `quokka view`.
 #[derive(Debug, Clone, Subcommand)]
@@ -77,12 +59,12 @@ pub(crate) enum ViewAction {
     },
 }
 
-pub(super) async fn run(args: &ViewArgs) -> anyhow::Result<()> {
-    let client = args.trust.client(&args.url)?;
-    let (response, text) = match &args.action {
+pub(super) async fn run(Remote { action, server }: &Remote<ViewAction>) -> anyhow::Result<()> {
+    let client = server.client()?;
+    let (response, text) = match action {
         ViewAction::List => {
             let status: ViewsStatus = client.get("/v1/views").await?;
-            return print_response(args.json, &status, &status);
+            return print_response(server.json, &status, &status);
         }
         ViewAction::Rebuild { name } => rebuild(&client, name).await?,
         ViewAction::Retry { name, entity } => dead_letters(&client, name, "retry", entity).await?,
@@ -92,7 +74,7 @@ pub(super) async fn run(args: &ViewArgs) -> anyhow::Result<()> {
             (response, format!("{name} was dropped"))
         }
     };
-    print_response(args.json, &response, text)
+    print_response(server.json, &response, text)
 }
 
 fn path(view: &str) -> String {

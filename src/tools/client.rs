@@ -3,7 +3,7 @@
 //! It never retries and has no timeout, because some requests, such as `archive run`, take hours.
 
 use bytes::Bytes;
-use clap::Args;
+use clap::{Args, Subcommand};
 use http_body_util::{BodyExt, Full};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Method, Request};
@@ -32,6 +32,30 @@ pub(crate) struct Trust {
     pub ca: Option<PathBuf>,
 }
 
+/// The flags of a subcommand that calls one node.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RemoteFlags {
+    /// URL of any node
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:9865", global = true)]
+    #[arg(env = "QUOKKA_URL", hide_env_values = true)]
+    pub url: String,
+    /// Credentials
+    #[command(flatten)]
+    pub trust: Trust,
+    /// Print the response as one line of JSON
+    #[arg(long, global = true)]
+    pub json: bool,
+}
+
+/// One of several actions on a node. The flags may precede or follow its name.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Remote<A: Subcommand> {
+    #[command(subcommand)]
+    pub action: A,
+    #[command(flatten)]
+    pub server: RemoteFlags,
+}
+
 /// A client of one server. Displays as its URL.
 #[derive(Debug, Clone)]
 pub struct Client {
@@ -47,6 +71,12 @@ pub(crate) struct RequestError {
     pub cause: PeerError,
     /// Whether the response is that of another command with the same id.
     pub is_mismatch: bool,
+}
+
+impl RemoteFlags {
+    pub(crate) fn client(&self) -> Result<Client, FileError> {
+        self.trust.client(&self.url)
+    }
 }
 
 impl Trust {

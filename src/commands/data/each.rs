@@ -1,9 +1,8 @@
 //! `quokka each`: starts a job and follows it, or tries it.
 
 use super::run::json;
-use crate::commands::cluster::ClusterArgs;
 use crate::commands::jobs::{describe, follow, path, warning};
-use crate::tools::client::Client;
+use crate::tools::client::{Client, RemoteFlags};
 use crate::tools::develop::show::{differences, short};
 use crate::tools::terminal::{print_response, progress_bar};
 use anyhow::ensure;
@@ -57,7 +56,7 @@ pub(crate) struct EachArgs {
     #[arg(long)]
     internal: bool,
     #[command(flatten)]
-    server: ClusterArgs,
+    server: RemoteFlags,
 }
 
 #[derive(Serialize)]
@@ -71,7 +70,7 @@ struct Options<'a> {
 
 pub(crate) async fn run(args: EachArgs) -> anyhow::Result<()> {
     let EachArgs { entity_type, server, dry_run, retry, internal, .. } = &args;
-    let client = server.trust.client(&server.url)?;
+    let client = server.client()?;
     let options = Options {
         r#type: entity_type,
         run: &args.command,

@@ -1,8 +1,7 @@
 //! `quokka erase`: erases entities or a caller.
 
-use crate::commands::cluster::ClusterArgs;
 use crate::commands::tasks::escaped;
-use crate::tools::client::RequestError;
+use crate::tools::client::{RemoteFlags, RequestError};
 use crate::tools::terminal::{counted, print_response};
 use clap::Args;
 use serde_json::{Value, json};
@@ -27,7 +26,7 @@ pub(crate) struct EraseArgs {
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     caller: Option<String>,
     #[command(flatten)]
-    server: ClusterArgs,
+    server: RemoteFlags,
 }
 
 pub(crate) fn entity(text: &str) -> Result<(String, String), &'static str> {
@@ -36,7 +35,7 @@ pub(crate) fn entity(text: &str) -> Result<(String, String), &'static str> {
 }
 
 pub(crate) async fn run(EraseArgs { entities, caller, server }: EraseArgs) -> anyhow::Result<()> {
-    let client = server.trust.client(&server.url)?;
+    let client = server.client()?;
     let mut failed = 0;
     let mut fail = |what: &str, error: RequestError| {
         eprintln!("quokka: cannot erase {what}: {error}");

@@ -1,8 +1,8 @@
 //! `quokka get`: prints a document.
 
 use super::erase::entity;
-use crate::commands::cluster::ClusterArgs;
 use crate::commands::tasks::escaped;
+use crate::tools::client::RemoteFlags;
 use crate::tools::terminal::print;
 use clap::Args;
 use hyper::Method;
@@ -24,11 +24,11 @@ pub(crate) struct GetArgs {
     #[arg(long, value_name = "N")]
     version: Option<u64>,
     #[command(flatten)]
-    server: ClusterArgs,
+    server: RemoteFlags,
 }
 
 pub(crate) async fn run(GetArgs { entity, version, server }: GetArgs) -> anyhow::Result<()> {
-    let client = server.trust.client(&server.url)?;
+    let client = server.client()?;
     let query = version.map(|version| format!("?version={version}")).unwrap_or_default();
     let path = format!("/v1/entities/{}/{}{query}", escaped(&entity.0), escaped(&entity.1));
     let (_, text) = client.text(client.request(Method::GET, &path, None)?).await?;

@@ -1,8 +1,8 @@
 //! `quokka run`: sends one command.
 
 use super::erase::entity;
-use crate::commands::cluster::ClusterArgs;
 use crate::commands::tasks::escaped;
+use crate::tools::client::RemoteFlags;
 use crate::tools::terminal::print;
 use anyhow::bail;
 use clap::Args;
@@ -43,7 +43,7 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     internal: bool,
     #[command(flatten)]
-    server: ClusterArgs,
+    server: RemoteFlags,
 }
 
 #[derive(Deserialize)]
@@ -58,7 +58,7 @@ pub(crate) fn json(text: &str) -> Result<Json, String> {
 }
 
 pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
-    let client = args.server.trust.client(&args.server.url)?;
+    let client = args.server.client()?;
     let [name, id, command] = [&args.entity.0, &args.entity.1, &args.command].map(|it| escaped(it));
     let area = if args.internal { "/v1/admin" } else { "/v1" };
     let (path, body) = (format!("{area}/entities/{name}/{id}/{command}"), args.request.to_string());
