@@ -78,8 +78,6 @@ pub(crate) struct Updater {
     parts: Parts,
     types: Vec<EntityType>,
     offsets: HashMap<Partition, Offset>,
-    /// The partitions whose offsets are not saved yet.
-    unsaved: HashSet<Partition>,
     /// Entities with dead letters.
     waiting: HashSet<EntityKey>,
     /// How many of them are blocked by a row with too many sources.
@@ -197,7 +195,6 @@ impl Updater {
             types,
             saved: offsets.clone(),
             offsets,
-            unsaved: HashSet::new(),
             waiting,
             crowded,
             saved_at: now,
@@ -295,7 +292,6 @@ impl Updater {
                 entries.iter().map(|entry| entry.stored.committed_at).max().unwrap_or_default();
             for (partition, entry) in newest {
                 self.offsets.insert(partition.clone(), offset_of(&entry.stored, self.restored));
-                self.unsaved.insert(partition.clone());
             }
             if started.elapsed() >= FAILOVER_MIN || self.parts.tail.log().read_start() != before {
                 self.check_log(&entries).await?;
@@ -337,19 +333,14 @@ impl Updater {
                 ));
             }
         }
-        let changed: Vec<(Partition, Offset)> = self
-            .unsaved
-            .iter()
-            .filter_map(|partition| self.offsets.get_key_value(partition))
-            .map(|(partition, offset)| (partition.clone(), offset.clone()))
-            .collect();
+        let changed = self.offsets.iter().filter(|(it, offset)| self.saved.get(it) != Some(offset));
+        let changed = Vec::from_iter(changed.map(|(it, offset)| (it.clone(), offset.clone())));
         if !changed.is_empty() {
             if let (Some(index), None) = (self.parts.sink.source_index(), &self.indexing) {
                 index.save_indexed_offsets(&changed).await?;
             }
             self.parts.sink.save(&changed).await?;
         }
-        self.unsaved.clear();
         self.saved.extend(changed);
         Box::pin(self.purge_archived()).await?;
         self.saved_at = Instant::now();

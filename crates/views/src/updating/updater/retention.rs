@@ -47,7 +47,6 @@ impl Updater {
                 if let event_id @ 1.. = catalog.dropped(partition) {
                     self.offsets
                         .insert(partition.clone(), Offset { event_id, ..Offset::default() });
-                    self.unsaved.insert(partition.clone());
                 }
             }
             self.baseline = None;

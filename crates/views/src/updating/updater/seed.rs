@@ -122,7 +122,6 @@ impl Updater {
 
     async fn end_seed(&mut self) -> Result<(), Stopped> {
         let Some(Seed { heads, checkpoint, .. }) = self.seed.take() else { return Ok(()) };
-        self.unsaved = heads.keys().cloned().collect();
         self.offsets = heads;
         self.save().await?;
         // The database user may lack the permission to delete, and nothing reads it from now on.
