@@ -12,7 +12,7 @@ use quokka_core::origin::Via;
 use quokka_core::tasks::{CANCELLED, Firing};
 use quokka_core::{
     CommandName, EntityId, EntityKey, EntityType, Event, EventOutcome, Invocation, LoadedEntity,
-    Partition, ShardId, State, SystemCommand,
+    Partition, State, SystemCommand, shard,
 };
 use quokka_handler::{HandlerSet, Handlers, system_commands};
 use quokka_storage::log::{Entry, Log, Sequence};
@@ -161,8 +161,7 @@ impl Replay<'_> {
     /// Returns, for each partition, the event id to start after and the last event id.
     async fn parts(&self, last: Option<u64>) -> Result<Vec<(Partition, Range<u64>)>, StoreError> {
         let mut parts = Vec::new();
-        for shard in (0..self.log.shards().get()).map(ShardId) {
-            let partition = Partition { entity_type: self.handlers.entity_type().clone(), shard };
+        for partition in shard::partitions(self.handlers.entity_type(), self.log.shards()) {
             let head =
                 self.log.head_seen(&partition).await?.max(self.log.catalog().end(&partition));
             let dropped = self.log.catalog().dropped(&partition);

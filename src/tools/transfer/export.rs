@@ -13,7 +13,7 @@ use crate::tools::database;
 use crate::tools::terminal::{counted, progress_bar};
 use anyhow::{Context, bail, ensure};
 use data_encoding::HEXLOWER;
-use quokka_core::{CollectTree, EntityKey, EntityType, Head, Partition, ShardId, Version};
+use quokka_core::{CollectTree, EntityKey, EntityType, Head, Partition, Version};
 use quokka_platform::program::{IN_WORDS, SCHEMA};
 use quokka_server::config::Settings;
 use quokka_storage::log::archive::file::write_line;
@@ -242,7 +242,7 @@ impl Source {
         holds: &Holds,
     ) -> anyhow::Result<(Vec<EntityType>, BTreeMap<Partition, u64>)> {
         let store = &*self.store;
-        let is_one_server = (0..store.shards().get()).all(|at| store.server_of(ShardId(at)) == 0);
+        let is_one_server = !store.has_several_servers();
         for _ in 0..SNAPSHOT_ATTEMPTS_MAX {
             let names = self.types(holds).await?;
             let heads = match is_one_server {

@@ -55,3 +55,8 @@ pub trait Election: Send + Sync + 'static {
         stop: CancellationToken,
     );
 }
+
+/// Wakes the receivers only if the leadership has changed.
+fn report(reported: &watch::Sender<Leadership>, now: Leadership) {
+    reported.send_if_modified(|before| std::mem::replace(before, now) != *before);
+}

@@ -10,7 +10,7 @@
 
 use super::deliveries::{Deliveries, Delivery, DeliveryError};
 use crate::feed::{Follower, Since};
-use quokka_core::{Partition, ShardId};
+use quokka_core::shard;
 use quokka_storage::store::ServerPin;
 use quokka_storage::store::deliveries::{self, Claim, Position};
 
@@ -74,9 +74,7 @@ impl Deliveries {
     async fn compare_heads(&self, delivery: &Delivery) -> Result<(), DeliveryError> {
         self.require_types(&delivery.types)?;
         for entity_type in &delivery.types {
-            let partitions: Vec<Partition> = (0..self.store.shards().get())
-                .map(|shard| Partition { entity_type: entity_type.clone(), shard: ShardId(shard) })
-                .collect();
+            let partitions = Vec::from_iter(shard::partitions(entity_type, self.store.shards()));
             self.feed.tail().log().heads_of(&partitions).await?;
         }
         Ok(())

@@ -215,11 +215,8 @@ impl Partitions {
             let (mut envelope, pending) =
                 queue::command(command, Instant::now() + timeout, Arc::default(), kept);
             self.trace(&mut envelope, entity_type, sampled);
-            return self
-                .0
-                .bundles
-                .submit_transaction(entity_type.clone(), envelope)
-                .map(|()| pending);
+            self.0.bundles.submit_transaction(entity_type.clone(), envelope)?;
+            return Ok(pending);
         }
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
         let (deadline, waits) = (Instant::now() + timeout, queue.waits_for_storage.clone());

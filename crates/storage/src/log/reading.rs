@@ -91,14 +91,8 @@ impl Log {
                 firsts.push(at);
             }
         }
-        let completed = reconstruct(
-            self.store(),
-            &partition.entity_type,
-            firsts.iter().map(|at| events[*at].clone()).collect(),
-            Keep::First,
-            bytes_max,
-        )
-        .await?;
+        let patched = firsts.iter().map(|at| events[*at].clone()).collect();
+        let completed = self.with_states(&partition.entity_type, patched, bytes_max).await?;
         if let Some(next) = firsts.get(completed.len()) {
             events.truncate(*next);
         }

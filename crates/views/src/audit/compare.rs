@@ -8,7 +8,7 @@ use crate::rows::merge::Document;
 use crate::sink::query::Query;
 use crate::sink::{Read, Sink};
 use crate::updating::error::Stopped;
-use quokka_core::{CollectTree, Partition, ShardId};
+use quokka_core::{CollectTree, Partition, shard};
 use quokka_handler::HandlerSet;
 use quokka_platform::task::BoxFuture;
 use quokka_storage::log::Log;
@@ -113,8 +113,7 @@ impl Audit<'_> {
         let (mut types, mut heads) = (self.store.tables().await?, Vec::new());
         types.retain(|name| self.module.definition.is_from(name));
         for entity_type in types {
-            for shard in (0..self.store.shards().get()).map(ShardId) {
-                let partition = Partition { entity_type: entity_type.clone(), shard };
+            for partition in shard::partitions(&entity_type, self.store.shards()) {
                 let head = self.store.head(&partition).await?;
                 heads.push((partition, head));
             }

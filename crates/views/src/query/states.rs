@@ -9,7 +9,7 @@ use crate::definition::value::Value;
 use crate::rows::merge::Document;
 use crate::sink::SinkError;
 use futures_util::future::try_join_all;
-use quokka_core::{EntityId, EntityKey, EntityType, Event, Json, StoredEvent, SystemCommand};
+use quokka_core::{EntityId, EntityKey, EntityType, Event, Json, StoredEvent};
 use quokka_engine::partition::Partitions;
 use quokka_handler::system_commands;
 use quokka_storage::log::{Log, VersionLookup, When};
@@ -130,13 +130,7 @@ async fn migrate(
     let (shape, handlers) = (behind[0].0, partitions.handlers().get(entity_type).cloned());
     let handlers = handlers.filter(|handlers| handlers.description().shape >= shape);
     let handlers = handlers.ok_or_else(|| SinkError::new("this node lacks a newer `reshape`"))?;
-    let events = Vec::from_iter(behind.iter().map(|(_, event)| &**event));
-    let made = system_commands::run(&*handlers, SystemCommand::Show, shape, &events).await;
-    let made = made.map_err(|error| SinkError::new(error.to_string()))?;
-    for ((_, event), made) in behind.iter_mut().zip(made) {
-        if let Ok(made) = made {
-            (event.state, event.shape) = (Some(made.state), shape);
-        }
-    }
-    Ok(())
+    let events = behind.iter_mut().map(|(_, event)| &mut **event).collect();
+    let migrated = system_commands::migrate(&*handlers, shape, events).await;
+    migrated.map_err(|error| SinkError::new(error.to_string()))
 }

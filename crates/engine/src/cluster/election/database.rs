@@ -5,7 +5,7 @@
 //! that time on its own monotonic clock, from when it saw the row change, so neither a node's nor
 //! the database's wall clock matters.
 
-use super::{Candidacy, Election, Leadership};
+use super::{Candidacy, Election, Leadership, report};
 use async_trait::async_trait;
 use quokka_core::{Member, Term};
 use quokka_platform::xid;
@@ -120,9 +120,6 @@ impl Election for DatabaseElection {
         stop: CancellationToken,
     ) {
         let mut observed: Option<ObservedLease> = None;
-        let report = |now: Leadership| {
-            reported.send_if_modified(|before| std::mem::replace(before, now.clone()) != now)
-        };
         let mut is_unreachable = false;
         // When the lease was last confirmed. A leader that cannot confirm it in time has to assume
         // that another node has taken it.
@@ -138,7 +135,7 @@ impl Election for DatabaseElection {
                         tracing::info!("leader election through the database resumed");
                     }
                     is_unreachable = false;
-                    report(leadership);
+                    report(&reported, leadership);
                 }
                 Err(error) => {
                     if !is_unreachable {
@@ -150,7 +147,7 @@ impl Election for DatabaseElection {
                     }
                     is_unreachable = true;
                     if confirmed.elapsed() >= self.ttl {
-                        report(Leadership::Unknown);
+                        report(&reported, Leadership::Unknown);
                     }
                 }
             }

@@ -5,7 +5,7 @@
 //! lease, a deleted key and a closed stream, and no node queues for a leadership that it could no
 //! longer take. Any failure ends the session, and the next step starts a new one.
 
-use super::{Candidacy, Election, Leadership};
+use super::{Candidacy, Election, Leadership, report};
 use async_trait::async_trait;
 use etcd_client::{
     Client, Compare, CompareOp, ConnectOptions, Error, LeaseKeepAliveStream, LeaseKeeper,
@@ -148,9 +148,6 @@ impl Election for EtcdElection {
         candidacy: watch::Receiver<Candidacy>,
         stop: CancellationToken,
     ) {
-        let report = |now: Leadership| {
-            reported.send_if_modified(|before| std::mem::replace(before, now.clone()) != now)
-        };
         let mut session: Option<Session> = None;
         let (mut is_unreachable, mut confirmed) = (false, Instant::now());
         // Its first delay is the interval between steps that succeed.
@@ -168,7 +165,7 @@ impl Election for EtcdElection {
                     // A lower bound for when the lease was renewed.
                     (is_unreachable, confirmed) = (false, started);
                     backoff.reset();
-                    report(leadership);
+                    report(&reported, leadership);
                 }
                 Err(error) => {
                     // A lease can expire while etcd is healthy. The next step obtains a new one.
@@ -182,7 +179,7 @@ impl Election for EtcdElection {
                     is_unreachable |= is_outage;
                     session = None;
                     if confirmed.elapsed() >= self.ttl || !is_outage {
-                        report(Leadership::Unknown);
+                        report(&reported, Leadership::Unknown);
                     }
                 }
             }

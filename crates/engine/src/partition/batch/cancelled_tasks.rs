@@ -4,8 +4,7 @@ use super::verdicts::{Batch, Verdict};
 use crate::partition::command::CommandError;
 use crate::partition::sentinels::FiringError;
 use crate::partition::shared::PartitionContext;
-use quokka_core::tasks::{Firing, first_overtaken};
-use quokka_core::{Event, Partition};
+use quokka_core::tasks::Firing;
 
 impl Batch {
     /// Drops these commands, whose tasks are gone, unless they are already recorded.
@@ -15,18 +14,6 @@ impl Batch {
                 self.decide(*index, Verdict::Failed(FiringError::TaskIsGone.encode()));
             }
         }
-    }
-
-    /// If an earlier command of the batch ends a fired command's task, defers the fired command and
-    /// all later ones. By the next batch it is known whether the task is really gone. Returns
-    /// whether anything was deferred.
-    pub(crate) fn defer_overtaken(
-        &mut self,
-        partition: &Partition,
-        indices: &[usize],
-        events: &[Event],
-    ) -> bool {
-        first_overtaken(partition, events).map(|at| self.defer_from(indices[at])).is_some()
     }
 }
 

@@ -28,6 +28,7 @@ use crate::partition::shared::PartitionContext;
 use crate::partition::snapshot::Accept;
 use crate::partition::telemetry::trace::{Phase, Step};
 use futures_util::FutureExt;
+use quokka_core::tasks::first_overtaken;
 use quokka_core::{Event, Head};
 use quokka_platform::supervisor::{Component, Supervisor};
 use quokka_platform::task::{self, Task};
@@ -218,7 +219,10 @@ impl Worker {
             }
             let (indices, events, written) =
                 run.events(batch, &context.partition, head.as_ref())?;
-            if batch.defer_overtaken(&context.partition, &indices, &events) {
+            // An earlier command ends the task of a fired one. By the next batch, it is known
+            // whether the task is really gone.
+            if let Some(at) = first_overtaken(&context.partition, &events) {
+                batch.defer_from(indices[at]);
                 return Ok(());
             }
             let events = Arc::new(events);
