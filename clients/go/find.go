@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log"
 	"net/http"
+	"strconv"
 	"strings"
 )
 
@@ -24,6 +25,8 @@ type resultPage[Item any] struct {
 	Warnings []warning
 	// Next is the cursor of the next page. It is empty after the last.
 	Next string
+	// Total is the number of all matches, after [Query.WithTotal].
+	Total int64
 }
 
 type warning = struct{ Code, Field, Message string }
@@ -55,9 +58,17 @@ func (c Column[Value]) HasAll(values ...Value) Parameter {
 	return inBody(c.operator("$all", append([]Value{}, values...)))
 }
 
-// Matches applies an operator of MongoDB, such as "$size" or "$elemMatch", without a type check.
+// Matches applies an operator of MongoDB, such as "$type" or "$elemMatch", without a type check.
 func (c Column[Value]) Matches(operator string, operand any) Parameter {
 	return inBody(c.operator(operator, operand))
+}
+
+// Regex matches rows in which a pattern occurs in the field. The options are any of "imsx".
+func (c Column[Value]) Regex(pattern, options string) Parameter {
+	text, _ := json.Marshal(map[string]any{
+		c.name: map[string]string{"$regex": pattern, "$options": options},
+	})
+	return inBody(string(text))
 }
 
 // Facet counts the values of the field among all matches. [Query.Page] returns the counts.
@@ -80,6 +91,26 @@ func (q Query[Item]) Select(fields ...interface{ path() string }) Query[map[stri
 // Ranked sorts the best matches of [Search] first.
 func (q Query[Item]) Ranked() Query[Item] {
 	q.parameters = append([]Parameter{{name: "order", value: "-$score"}}, q.parameters...)
+	return q
+}
+
+// Offset skips the first matches, up to 10,000.
+func (q Query[Item]) Offset(count int) Query[Item] {
+	return q.withField("offset", strconv.Itoa(count))
+}
+
+// WithTotal makes [Query.Page] count all matches.
+func (q Query[Item]) WithTotal() Query[Item] { return q.withField("total", "true") }
+
+// withField sets a field that only the body of POST /v1/find has.
+func (q Query[Item]) withField(name, value string) Query[Item] {
+	parameters := []Parameter{{name: name, value: value, needsBody: true}}
+	for _, one := range q.parameters {
+		if one.name != name || one.isFilter {
+			parameters = append(parameters, one)
+		}
+	}
+	q.parameters = parameters
 	return q
 }
 

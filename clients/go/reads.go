@@ -73,7 +73,8 @@ type Parameter struct {
 	zone string
 }
 
-// Min waits until the view has caught up to the token of a command, a bundle or a feed page.
+// Min waits until the view has caught up to the token of a command, a bundle or a feed page, and
+// can be repeated. Min("$now") waits for every command that was acknowledged before the read.
 func Min(token string) Parameter {
 	if token == "" {
 		return Parameter{}

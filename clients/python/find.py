@@ -35,6 +35,8 @@ class Page(Generic[T]):
     warnings: list[QueryWarning]
     #: Pass it as `cursor` for the next page. It is None after the last.
     next: str | None
+    #: The number of all matches, if it was requested.
+    total: int | None = None
 
 
 def with_lists(where: Mapping[str, object]) -> dict[str, object]:

@@ -49,7 +49,8 @@ class BaseSource:
 class BaseQueries(BaseSource, Generic[T, Filter, Row]):
     """Queries that return items of type `T`. `Row` has the columns or fields.
 
-    If a command's token is passed as `min`, a read waits until it includes that command.
+    With `min="$now"`, a read includes every command that was acknowledged before it. `min` also
+    takes the tokens of particular commands, separated by commas.
     """
 
     #: The field of a page that has the items.
@@ -106,14 +107,22 @@ class BaseQueries(BaseSource, Generic[T, Filter, Row]):
         order: str | None = None,
         limit: int | None = None,
         cursor: str | None = None,
+        offset: int | None = None,
+        total: bool = False,
         min: str | None = None,
     ) -> Page[T]:
-        """Returns one page of `query`, with the counts of the values of `facets`."""
+        """Returns one page of `query`, with the counts of the values of `facets`.
+
+        Without a `cursor`, it skips `offset` matches, up to 10,000. `total` counts all matches.
+        """
         parameters: Object = {"facets": facets, "q": q, "order": order, "limit": limit}
         parameters |= {"cursor": cursor, "min": min}
+        # Servers before 0.29.0 reject these, even if they are null.
+        parameters |= {name: it for name, it in {"offset": offset, "total": total}.items() if it}
         page = self._page(self._LIST, self._body(where, parameters))
         items = [self._item(one) for one in page[self._LIST]]
-        return Page(items, page.get("facets", {}), page.get("warnings", []), page["next"])
+        warnings = page.get("warnings", [])
+        return Page(items, page.get("facets", {}), warnings, page["next"], page.get("total"))
 
     def groups(
         self,

@@ -22,6 +22,8 @@ pub struct Page<Item> {
     pub warnings: Vec<Warning>,
     /// The cursor of the next page, unless this is the last.
     pub next: Option<String>,
+    /// The number of all matches, if it was requested.
+    pub total: Option<u64>,
 }
 
 /// A value of a field.
@@ -77,7 +79,12 @@ impl<Document, T: Serialize, Name: AsRef<str>> Column<Document, T, Name> {
         self.matches("$all", values.into_iter().map(Into::into).collect::<Vec<T>>())
     }
 
-    /// Applies an operator of MongoDB, such as `$size` or `$elemMatch`, without a type check.
+    /// Matches rows in which a pattern occurs in the field. The options are any of `imsx`.
+    pub fn regex(&self, pattern: &str, options: &str) -> ViewFilter<Document> {
+        ViewFilter::of(Some(json!({ self.0.as_ref(): { "$regex": pattern, "$options": options } })))
+    }
+
+    /// Applies an operator of MongoDB, such as `$type` or `$elemMatch`, without a type check.
     pub fn matches(&self, operator: &str, operand: impl Serialize) -> ViewFilter<Document> {
         let json = serde_json::to_value(&operand).ok().filter(|_| is_finite(&operand));
         ViewFilter::of(json.map(|operand| json!({ self.0.as_ref(): { operator: operand } })))

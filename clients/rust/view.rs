@@ -151,6 +151,7 @@ struct Page {
     #[serde(alias = "groups", alias = "entities")]
     documents: VecDeque<Value>,
     next: Option<String>,
+    total: Option<u64>,
     #[serde(default)]
     facets: BTreeMap<String, Vec<FacetValue>>,
     #[serde(default)]
@@ -166,7 +167,9 @@ impl<Document: DeserializeOwned> ViewReader<Document> {
         ViewReader { client: client.clone(), path, parameters: Vec::new(), document: PhantomData }
     }
 
-    /// Makes reads wait until the view has caught up to a command's token. `None` has no effect.
+    /// Makes reads wait until the view has caught up to a command's token, in addition to earlier
+    /// ones. `"$now"` waits for every command that was acknowledged before the read, and `None` has
+    /// no effect.
     pub fn min<'t>(mut self, token: impl Into<Option<&'t str>>) -> Self {
         self.parameters.extend(token.into().map(|token| ("min".to_owned(), token.to_owned())));
         self
@@ -339,8 +342,9 @@ impl<Document, Item> ViewQuery<Document, Item> {
     }
 
     fn needs_body(&self) -> bool {
+        let is_in_body = |name: &str| ["facets", "fields", "offset", "total"].contains(&name);
         self.filters.iter().any(|filter| filter.parameter.is_none())
-            || self.view.parameters.iter().any(|(name, _)| name == "facets" || name == "fields")
+            || self.view.parameters.iter().any(|(name, _)| is_in_body(name))
     }
 
     /// With the filters, unless they are sent in a body.
@@ -412,6 +416,21 @@ impl<Document, Item> ViewQuery<Document, Item> {
         self.with("limit", limit.to_string())
     }
 
+    /// Skips the first matches, up to 10,000.
+    pub fn offset(self, count: usize) -> Self {
+        self.with_only("offset", count.to_string())
+    }
+
+    /// Makes [`ViewQuery::page`] count all matches.
+    pub fn with_total(self) -> Self {
+        self.with_only("total", "true")
+    }
+
+    fn with_only(mut self, name: &str, value: impl Into<String>) -> Self {
+        self.view.parameters.retain(|(known, _)| known != name);
+        self.with(name, value)
+    }
+
     /// Returns the next item, or `None` after the last. Each page has its own deadline. Warnings
     /// are printed to standard error.
     pub async fn next(&mut self) -> Result<Option<Item>, Error> {
@@ -434,10 +453,12 @@ impl<Document, Item> ViewQuery<Document, Item> {
 
     /// Returns the page after a cursor, or the first one, with its facets and warnings.
     pub async fn page(&self, cursor: Option<&str>) -> Result<find::Page<Item>, Error> {
-        let Page { documents, next, facets, warnings } =
-            if self.is_empty { Page::default() } else { self.fetch(cursor).await? };
+        let total = self.view.parameters.iter().any(|(name, _)| name == "total").then_some(0);
+        let empty = Page { total, ..Page::default() };
+        let Page { documents, next, total, facets, warnings } =
+            if self.is_empty { empty } else { self.fetch(cursor).await? };
         let items = documents.iter().map(self.read).collect::<Result<_, _>>()?;
-        Ok(find::Page { items, facets, warnings, next })
+        Ok(find::Page { items, facets, warnings, next, total })
     }
 
     async fn fetch(&self, cursor: Option<&str>) -> Result<Page, Error> {

@@ -2,6 +2,9 @@
 
 import { entriesOf, membersOf, type Table } from "./json.js";
 
+type $JsonType =
+  "number" | "double" | "int" | "long" | "string" | "bool" | "null" | "object" | "array";
+
 /** The conditions on a field. For an array, one element must meet each of them. */
 export interface $Operators<Value> {
   readonly $eq?: Value | readonly Value[] | null;
@@ -14,6 +17,11 @@ export interface $Operators<Value> {
   readonly $nin?: readonly (Value | null)[];
   readonly $all?: readonly Value[];
   readonly $exists?: boolean;
+  readonly $type?: $JsonType | readonly $JsonType[];
+  /** A pattern that occurs in the string, such as `"^La"`. */
+  readonly $regex?: Value extends string ? string : never;
+  /** Any of `i`, `m`, `s` and `x`. */
+  readonly $options?: string;
   readonly $size?: number;
   readonly $elemMatch?: $Operators<Value>;
   readonly $not?: $Operators<Value>;
@@ -45,6 +53,8 @@ export interface $ResultPage<Result, Found, Name extends keyof Found> {
   readonly warnings: $Warning[];
   /** Pass it as `cursor` for the next page. It is null after the last. */
   readonly next: string | null;
+  /** The number of all matches, if it was requested. */
+  readonly total?: number;
 }
 
 /** A state of which only some fields were requested. */
@@ -97,6 +107,9 @@ export function $warner(
 export function $checkFilter(value: unknown, name: string): void {
   if (value === undefined) {
     throw new TypeError(`${name} cannot be compared with ${value}: pass a value, or omit it`);
+  }
+  if (value instanceof RegExp) {
+    throw new TypeError(`${name} cannot be a RegExp: write { $regex: "…", $options: "i" }`);
   }
   if (typeof value !== "object" || value === null) return;
   for (const [key, part] of Object.entries(value)) $checkFilter(part, key);

@@ -27,7 +27,10 @@ export type Comparison<Value> =
 
 /** Options of view reads. */
 export interface ViewOptions extends CallOptions {
-  /** A command's `token`. The read waits until the view includes that command. */
+  /**
+   * With `"$now"`, the read includes every command that was acknowledged before it. It also takes
+   * the `token` of a command, or several separated by commas.
+   */
   readonly min?: string | undefined;
 }
 
@@ -194,11 +197,15 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
       readonly onWarning?: never;
       readonly facets?: readonly Name[] | undefined;
       readonly cursor?: string | null | undefined;
+      /** How many matches to skip without a `cursor`, up to 10,000. */
+      readonly offset?: number | undefined;
+      /** Whether to count all matches. */
+      readonly total?: boolean | undefined;
     } = {},
   ): Promise<$ResultPage<Result, Found, Name>> {
-    const { where = {}, q, order, limit, cursor, min, facets = [] } = options;
+    const { where = {}, q, order, limit, cursor, offset, total, min, facets = [] } = options;
     const list = this.#entity ? "entities" : "documents";
-    const body = this.#body(where, { q, order, limit, cursor, min, facets });
+    const body = this.#body(where, { q, order, limit, cursor, offset, total, min, facets });
     const page = await this.#page(list, body, options);
     const counts = (field: Name) =>
       (membersOf(page["facets"])[field] as { value: unknown }[]).map((one) => {
@@ -210,6 +217,7 @@ export class $QueryReader<Found, Columns, Sorting extends string, Result = Found
       facets: Object.fromEntries(facets.map((field) => [field, counts(field)])) as never,
       warnings: (page["warnings"] ?? []) as $Warning[],
       next: page["next"] as string | null,
+      ...(total ? { total: Number(page["total"]) } : {}),
     };
   }
 

@@ -121,7 +121,7 @@ async fn a_handler_starts_a_job_once_and_gets_its_report() {
     let server = code.on(&db).start();
     let node = Api::at(&server.base);
     fill(&node, 40).await;
-    for wrong in [json!({"name": "a"}), json!({"name": "a", "where": {"a": {"$regex": "b"}}})] {
+    for wrong in [json!({"name": "a"}), json!({"name": "a", "where": {"a": {"$mod": [2, 1]}}})] {
         has(&node.command("shop/s/start", "", wrong).await, 500, "handler-failed");
     }
     for at in 0..7 {

@@ -29,7 +29,7 @@ mod transport;
 
 pub use admin::clock::catch_up as catch_up_clock;
 pub use admin::failures::FailureList;
-pub use endpoints::{explain, job_filter, page_of};
+pub use endpoints::{JobIndexes, explain, job_filter, page_of};
 pub use options::Options;
 pub use policy::Types;
 pub use routes::{ARCHIVE_PATH, CHANGES_PATH, CODE_PATH, VIEW_PATH};

@@ -5,6 +5,7 @@ use super::definition::Definition;
 use super::fence;
 use super::rows::merge::CROWDED;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
+use quokka_engine::tasks::jobs::CandidateRange;
 use quokka_platform::task::BoxFuture;
 use quokka_storage::store::table::{IfExists, create, insert, name, number, text};
 use quokka_storage::store::{SqlStore, StoreError};
@@ -334,6 +335,20 @@ impl Catalog {
         generation: u32,
     ) -> Result<HashSet<EntityKey>, StoreError> {
         self.entities_where(is_waiting_in(view, generation)).await
+    }
+
+    /// The first ids in a range that have a dead letter or a skipped event, for a view of one type.
+    pub(crate) async fn unapplied_ids(
+        &self,
+        view: &EntityType,
+        generation: u32,
+        range: &CandidateRange<'_>,
+    ) -> Result<Vec<EntityId>, StoreError> {
+        let (mut select, id) = (Query::select(), || Expr::col("entity_id"));
+        select.distinct().from(DEAD_LETTERS).expr(id()).and_where(is_of(view, generation));
+        select.and_where(id().gt(range.after)).and_where(id().lte(range.last));
+        select.order_by_expr(id(), Order::Asc).limit(range.limit as u64);
+        self.select(&select, |[id]| Some(EntityId::trusted(&id?))).await
     }
 
     async fn entities_where(&self, condition: Expr) -> Result<HashSet<EntityKey>, StoreError> {

@@ -260,6 +260,15 @@ impl Views {
         if matches!(read, Ok(Ok(true))) {
             return Ok(Vec::new());
         }
+        self.heads_of(view, until).await
+    }
+
+    /// Positions that include every event of a view's types that was acknowledged before the call.
+    pub async fn heads_of(
+        &self,
+        view: &LiveView,
+        until: Instant,
+    ) -> Result<Vec<Position>, StoreError> {
         self.current_heads(&types_of(&view.definition), until).await
     }
 
@@ -282,7 +291,8 @@ impl Views {
     }
 
     /// The current end of each partition of these types. The response to a transaction names only
-    /// the event of its root, but the others cannot be after these positions.
+    /// the event of its root, but the others cannot be after these positions. Concurrent calls share
+    /// their reads.
     pub async fn current_heads(
         &self,
         types: &[EntityType],
@@ -294,11 +304,20 @@ impl Views {
         let tail = &self.0.parts.tail;
         let _followed = tail.follow_types(types);
         let silent = |_| Err(StoreError::Unavailable("the database does not respond".into()));
-        timeout_at(until.max(Instant::now() + SYNC_MAX), tail.refresh_types(types))
-            .await
-            .unwrap_or_else(silent)?;
-        // Nodes before 0.14.0 would wait for the offset of an empty partition.
-        let heads = known_heads(tail, types).into_iter();
+        let read = async {
+            loop {
+                let read_start = tail.log().read_start();
+                tail.refresh_types(types).await?;
+                // Nodes before 0.14.0 would wait for the offset of an empty partition.
+                let heads = known_heads(tail, types);
+                // A rollback clears the heads, even after the poll.
+                if tail.log().no_rollback_since(read_start) {
+                    return Ok(heads);
+                }
+            }
+        };
+        let heads = timeout_at(until.max(Instant::now() + SYNC_MAX), read).await;
+        let heads = heads.unwrap_or_else(silent)?.into_iter();
         Ok(heads.map(|(partition, event_id)| Position { partition, event_id }).collect())
     }
 

@@ -182,6 +182,8 @@ impl JobLine {
     pub(super) fn of(job: Job) -> anyhow::Result<JobLine> {
         let Job { id, options, progress, is_cancelled, started_at, ended_at, revision: _ } = job;
         let (job, options) = (id.to_string(), options.parse()?);
+        // The exported events may be beyond its candidates, and only a full pass would count those.
+        let progress = Progress { candidates: None, ..progress };
         Ok(JobLine { job, options, progress, is_cancelled, started_at, ended_at })
     }
 

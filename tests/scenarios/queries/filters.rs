@@ -93,6 +93,11 @@ async fn check_rows(node: &Api, all: &Documents, filter: &Value, random: &mut St
         };
         assert!(is_sorted, "{name}: {body}");
         is_served = first["scanned"].is_null();
+        let (mut skipping, offset) = (body.clone(), random.random_range(0..found.len() + 3));
+        (skipping["offset"], skipping["total"]) = (offset.into(), true.into());
+        let (rest, first) = find(node, name, skipping.clone()).await;
+        assert_eq!(ids(&rest), ids(found.get(offset..).unwrap_or_default()), "{name}: {skipping}");
+        assert_eq!(first["total"], found.len(), "{name}: {skipping}");
     }
     is_served
 }
@@ -115,6 +120,10 @@ async fn check_groups(node: &Api, all: &Documents, filter: &Value, random: &mut 
     let (groups, _) = find(node, "plain", body.clone()).await;
     assert_eq!(find(node, "item", body.clone()).await.0, groups, "{body}");
     assert_eq!(groups.len(), expected.len(), "{body}");
+    let (mut skipping, offset) = (body.clone(), random.random_range(0..groups.len() + 2));
+    skipping["offset"] = offset.into();
+    let rest = find(node, "item", skipping.clone()).await.0;
+    assert_eq!(rest, groups.get(offset..).unwrap_or_default(), "{skipping}");
     assert!(groups.is_sorted_by(|a, b| compare(&a[by], &b[by]).is_none_or(|it| it.is_lt())));
     for group in groups {
         let (count, sum) = expected[&group[by].to_string()];
@@ -173,6 +182,33 @@ async fn random_filters(db: TestDb) {
     assert!(!output.contains("not checked"), "{output}");
 }
 
+on_each_engine!(a_job_reaches_the_same_documents_through_an_index, random_jobs);
+async fn random_jobs(db: TestDb) {
+    let (random, code, all) = (&mut seeded(), both_types(), &mut Documents::new());
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    let mut narrowed = 0;
+    for is_well_typed in [true, false] {
+        change(&node, all, is_well_typed, random).await;
+        for _ in 0..150 {
+            let filter = model::filter(random);
+            let job = json!({"type": "item", "where": filter, "run": "delete"});
+            let (mut matches, mut examined, mut after) = (0, 0, Some(String::new()));
+            while let Some(id) = after {
+                let id = if id.is_empty() { id } else { format!("&after={id}") };
+                let reply = node.post(&format!("admin/jobs/j?dry_run=true{id}"), job.clone()).await;
+                let part = reply.json();
+                matches += part["matching"].as_u64().unwrap_or_else(|| panic!("{job}: {part}"));
+                examined += part["examined"].as_u64().unwrap();
+                after = part["next"].as_str().map(str::to_owned);
+            }
+            assert_eq!(matches, matching(all, &filter).len() as u64, "{filter}");
+            narrowed += usize::from(examined < all.len() as u64);
+        }
+    }
+    assert!(narrowed > 40, "{narrowed} jobs used an index");
+}
+
 /// `tests/run --long` sets `TEST_MONGODB`.
 #[tokio::test]
 async fn filters_find_what_mongodb_finds() {
@@ -195,7 +231,8 @@ async fn filters_find_what_mongodb_finds() {
     assert_eq!(expected.len(), filters.len());
     let mut differences = Vec::new();
     for (filter, expected) in filters.iter().zip(expected) {
-        let (found, _) = find(&node, "plain", json!({"where": filter, "fields": []})).await;
+        let (found, _) =
+            find(&node, "plain", json!({"where": filter, "fields": "entity_id"})).await;
         let found = BTreeSet::from_iter(ids(&found).into_iter().map(str::to_owned));
         let different = found.symmetric_difference(&expected).next();
         differences.extend(

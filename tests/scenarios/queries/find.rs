@@ -58,6 +58,17 @@ async fn indexes(db: TestDb) {
         assert_eq!((&*listed(&page), page["scanned"].as_u64()), (expected, scanned), "{query}");
         assert_eq!(warnings(&page), "", "{query}");
     }
+    for (filter, expected, scanned) in [
+        (json!({"brand": {"$regex": "^x"}}), "c a", None),
+        (json!({"tags": {"$regex": "^ne.*"}}), "a c", None),
+        (json!({"tags": {"$regex": "^ne.$"}}), "a c", Some(2)),
+        (json!({"key": {"$regex": "^b$"}}), "b", Some(1)),
+        (json!({"name": {"$regex": "LAMP$", "$options": "i"}}), "b c", Some(4)),
+        (json!({"at": {"$regex": "^2026-10-2.T"}}), "a b", Some(4)),
+    ] {
+        let page = node.find(json!({"type": "item", "where": filter})).await;
+        assert_eq!((&*listed(&page), page["scanned"].as_u64()), (expected, scanned), "{filter}");
+    }
     let either = json!({"$or": [{"tags": "new"}, {"brand": "y"}, {"key": "d"}]});
     let page =
         node.find(json!({"type": "item", "where": either, "facets": ["tags", "brand"]})).await;
@@ -199,7 +210,35 @@ async fn a_body_selects_fields_and_periods_and_names_its_mistakes() {
     let of_item = |name: &str, value: Value| json!({"type": "item", name: value});
     let filter = |filter: Value| of_item("where", filter);
     for (body, status, expected) in [
-        (filter(json!({"name": {"$regex": "a"}})), 400, "operator $regex is not supported"),
+        (filter(json!({"name": {"$mod": [2, 1]}})), 400, "operator $mod is not supported"),
+        (filter(json!({"name": {"$regex": "a(?=b)"}})), 400, "look-around"),
+        (filter(json!({"name": {"$regex": {}}})), 400, "$regex needs a string"),
+        (filter(json!({"name": {"$options": "i"}})), 400, "$options needs $regex"),
+        (filter(json!({"price": {"$regex": "^1"}})), 400, "price is not a string"),
+        (filter(json!({"$or": vec![json!({"name": {"$regex": "a"}}); 17]})), 400, "at most 16"),
+        (filter(json!({"at": {"$type": "date"}})), 400, "is not a type of JSON"),
+        (of_item("offset", json!(10_001)), 400, "from 0 to 10000"),
+        (of_item("offset", json!(-1)), 400, "from 0 to 10000"),
+        (of_item("total", json!(1)), 400, "true or false"),
+        (json!({"type": "item", "total": true, "by": "brand"}), 400, "query for groups"),
+        (of_item("fields", json!(["-price"])), 400, "cannot exclude"),
+        (of_item("fields", json!("name, price")), 400, "no sign or space"),
+        (of_item("fields", json!(["tags[]"])), 400, "only keys"),
+        (of_item("fields", json!(["maker.*"])), 400, "only keys"),
+        (of_item("fields", json!(["name", "tags.0"])), 400, "tags.0 cannot be selected"),
+        (of_item("fields", json!(["entity_state"])), 400, "omit fields"),
+        (of_item("fields", json!([])), 200, r#""name":"Mug""#),
+        (json!({"type": "item", "fields": [], "count": true}), 200, r#"[{"count":4}]"#),
+        (
+            json!({"view": "list", "order": "n", "offset": 3, "total": true}),
+            200,
+            r#"40,"s":"Mug"}],"next":null,"total":4}"#,
+        ),
+        (
+            json!({"view": "list", "where": {"s": {"$regex": "^Lam"}}}),
+            200,
+            r#"20,"s":"Lamp"}],"next":null}"#,
+        ),
         (filter(json!({"$where": "1"})), 400, "operator $where is not supported"),
         (filter(json!({"at": {"$in": [{"$date": 1}]}})), 400, "operator $date"),
         (filter(json!({"at": {"$gt": {"$date": 1}}})), 400, "operator $date"),
@@ -287,6 +326,38 @@ async fn what_cannot_be_evaluated_is_reported() {
     check("order[eq]=o1", "").await;
     let token = node.ok("item/b/patch", json!({"price": 19})).await["token"].clone();
     check(&format!("sum=price&min={}", token.as_str().unwrap()), "").await;
+}
+
+#[tokio::test]
+async fn groups_have_only_real_combinations_and_dates() {
+    let columns = "columns: { at: 'time', old: 'time' }";
+    let code = items(&format!("export const query = {{ {columns} }};"));
+    let slim = format!("export const query = {{ {columns}, copy: false }};");
+    code.write("entities/slim.js", &collection(&slim));
+    code.write("entities/plain.js", &collection("export const query = {};"));
+    let db = TestDb::sqlite().unwrap();
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    let lines = json!([{"sku": "hat", "size": "S"}, {"sku": "coat", "size": "L"}]);
+    let date = json!({"at": "2027-03-01", "old": 1_803_945_600, "lines": lines});
+    let midnight = json!({"at": "2027-03-01T00:00:00Z", "lines": [{"sku": "hat", "size": "S"}]});
+    for name in ["item", "slim", "plain"] {
+        node.ok(&format!("{name}/date/put"), date.clone()).await;
+        node.ok(&format!("{name}/midnight/put"), midnight.clone()).await;
+        let get = async |query| {
+            node.get(&format!("entities/{name}?min=$now&wait=1m&{query}")).await.json()
+        };
+        let pair = |sku, size, count| json!({"lines.sku": sku, "lines.size": size, "count": count});
+        let pairs = get("by=lines.sku,lines.size&count").await;
+        assert_eq!(pairs["groups"], json!([pair("coat", "L", 1), pair("hat", "S", 2)]), "{name}");
+        let month = |it| json!({"at:month": format!("2027-{it}-01T00:00:00-05:00"), "count": 1});
+        let months = get("by=at:month&zone=America/New_York&count").await;
+        assert_eq!(months["groups"], json!([month("02"), month("03")]), "{name}");
+        assert_eq!(warnings(&months), "", "{name}");
+        assert!(warnings(&get("by=old:month").await).starts_with("unfit-values old"), "{name}");
+    }
+    let later = node.get("entities/item?old[gte]=2027-01-01&min=$now").await.json();
+    assert_eq!(warnings(&later), "unfit-values old");
 }
 
 #[tokio::test]

@@ -20,9 +20,9 @@ fn several(max: usize, random: &mut StdRng, make: impl Fn(&mut StdRng) -> Value)
 
 fn scalar(path: &str, random: &mut StdRng) -> Value {
     let values = match path {
-        "s" | "tags" | "lines.sku" | "sku" => json!(["", "a", "a ", "A", "b", "ä"]),
+        "s" | "tags" | "lines.sku" | "sku" => json!(["", "a", "a ", "A", "b", "ä", "a\nb"]),
         "n" | "nums" | "lines.q" | "q" => json!([-1, 0, 1, 2, 3, 9_007_199_254_740_993_i64]),
-        _ => json!([null, false, true, 0, 1, 1.0, 1.5, 2, "", "1", "a"]),
+        _ => json!([null, false, true, 0, 1, 1.0, 1.5, 2, "", "1", "a", "1\n"]),
     };
     pick(values, random)
 }
@@ -82,6 +82,8 @@ fn operators(path: &str, depth: usize, random: &mut StdRng) -> Value {
             "$all",
             "$exists",
             "$size",
+            "$regex",
+            "$type",
             "$not",
             "$elemMatch"
         ]);
@@ -90,6 +92,12 @@ fn operators(path: &str, depth: usize, random: &mut StdRng) -> Value {
             "$eq" | "$ne" => value(random),
             "$in" | "$nin" | "$all" => several(3, random, value),
             "$exists" => random.random_bool(0.5).into(),
+            "$regex" if is_number(path) => return ("$eq".into(), value(random)),
+            "$regex" => pattern(random).into(),
+            "$type" => match random.random_bool(0.8) {
+                true => type_name(random),
+                false => json!([type_name(random), type_name(random)]),
+            },
             "$size" => random.random_range(0..3).into(),
             "$not" | "$elemMatch" if depth == 0 => return ("$eq".into(), value(random)),
             "$elemMatch" if path.starts_with('x') && random.random_bool(0.5) => {
@@ -101,7 +109,53 @@ fn operators(path: &str, depth: usize, random: &mut StdRng) -> Value {
         (operator, operand)
     };
     let count = if depth == 1 { 2 } else { 1 };
-    (0..count).map(one).collect()
+    let mut all: Value = (0..count).map(one).collect();
+    if all["$regex"].is_string() && random.random_bool(0.4) {
+        all["$options"] = pick(json!(["i", "m", "s", "x", "is"]), random);
+    }
+    all
+}
+
+fn is_number(path: &str) -> bool {
+    ["n", "nums", "lines.q", "q"].contains(&path)
+}
+
+fn type_name(random: &mut StdRng) -> Value {
+    let names = ["double", "string", "object", "array", "bool", "null", "int", "long", "number"];
+    if random.random_bool(0.1) { 2.into() } else { (*names.choose(random).unwrap()).into() }
+}
+
+fn pattern(random: &mut StdRng) -> String {
+    let parts = [r"\w", r"\W", r"\d", r"\s", r"\b", "a", "a", "a?", "b", "Ä", " ", ".", "[^a]"];
+    let mut pattern = String::from(if random.random_bool(0.6) { "^" } else { "" });
+    pattern.extend((0..random.random_range(1..3)).map(|_| *parts.choose(random).unwrap()));
+    pattern + ["", "", "", "$", "|1"].choose(random).unwrap()
+}
+
+/// Whether a pattern of [`pattern`] occurs in a string, with the meaning that PCRE gives it.
+fn occurs(pattern: &str, options: &str, text: &str) -> bool {
+    let mut pattern = pattern.replace(r"\W", "[[:^word:]]").replace('$', r"(?:$|\n\z)");
+    for name in [r"\w", r"\d", r"\s", r"\b"] {
+        pattern = pattern.replace(name, &format!("(?-u:{name})"));
+    }
+    regex::Regex::new(&format!("(?u{options}){pattern}")).unwrap().is_match(text)
+}
+
+fn has_type(value: &Value, wanted: &Value) -> bool {
+    let name = match value {
+        Value::Null => "null",
+        Value::Bool(_) => "bool",
+        Value::String(_) => "string",
+        Value::Array(_) => "array",
+        Value::Object(_) => "object",
+        _ if value.is_f64() => "double",
+        _ if i32::try_from(value.as_i64().unwrap()).is_ok() => "int",
+        _ => "long",
+    };
+    *wanted == name
+        || (*wanted == "number" && value.is_number())
+        || (*wanted == 2 && value.is_string())
+        || wanted.as_array().is_some_and(|all| all.iter().any(|it| has_type(value, it)))
 }
 
 fn filter_of(paths: &[&str], depth: usize, random: &mut StdRng) -> Value {
@@ -194,6 +248,20 @@ fn pass(found: &[Option<&Value>], operators: &Value, elements: bool) -> bool {
             "$nin" => !list().any(has),
             "$all" => list().len() > 0 && list().all(has),
             "$exists" => *operand == found.iter().any(Option::is_some),
+            "$options" => true,
+            "$regex" => values.iter().filter_map(|it| it.as_str()).any(|text| {
+                occurs(
+                    operand.as_str().unwrap(),
+                    operators["$options"].as_str().unwrap_or(""),
+                    text,
+                )
+            }),
+            "$type" => {
+                let present = found.iter().flatten().copied();
+                present
+                    .chain(arrays().flatten().filter(|_| elements))
+                    .any(|it| has_type(it, operand))
+            }
             "$size" => arrays().any(|array| *operand == array.len()),
             "$not" => !pass(found, operand, elements),
             _ => arrays().flatten().any(|element| match element {

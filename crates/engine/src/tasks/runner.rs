@@ -1,5 +1,6 @@
 //! State shared by a node's task pollers.
 
+use super::jobs::Indexes;
 use crate::cluster::Cluster;
 use crate::partition::{Alarms, Partitions};
 use quokka_core::ShardId;
@@ -7,8 +8,8 @@ use quokka_platform::calls::Destination;
 use quokka_platform::opaque::Opaque;
 use quokka_storage::store::Store;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
@@ -45,12 +46,13 @@ pub(super) struct Inner {
     /// The calls in flight. Closed at shutdown.
     pub calling: TaskTracker,
     pub has_tables: AtomicBool,
+    pub indexes: OnceLock<Box<dyn Indexes>>,
 }
 
 impl Tasks {
     /// Nothing runs before [`Tasks::start`].
     pub fn new(options: Options, store: Arc<dyn Store>, cluster: Cluster) -> Tasks {
-        let (begun, ended, destinations, calling, has_tables) = Default::default();
+        let (begun, ended, destinations, calling, has_tables, indexes) = Default::default();
         let updates = Semaphore::new(UPDATES_MAX);
         Tasks(Arc::new(Opaque::new(Inner {
             options,
@@ -62,7 +64,14 @@ impl Tasks {
             destinations,
             calling,
             has_tables,
+            indexes,
         })))
+    }
+
+    /// Lets jobs take their candidates from these indexes.
+    pub fn with_indexes(self, indexes: impl Indexes + 'static) -> Tasks {
+        self.0.indexes.get_or_init(|| Box::new(indexes));
+        self
     }
 
     pub(super) fn store(&self) -> &dyn Store {

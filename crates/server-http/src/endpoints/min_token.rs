@@ -1,11 +1,55 @@
-//! The query parameter `min`: a token that the response must be at least as recent as. It decides
-//! whether a replica may serve the read.
+//! The query parameter `min`: what a response must be at least as recent as. It decides whether a
+//! replica may serve a read, and what a query waits for.
 
 use crate::protocol::{Code, Problem, request};
 use crate::state::App;
 use quokka_core::feed_token::Cut;
 use quokka_core::{EntityKey, Partition, Position, ShardId};
 use quokka_storage::log::{Log, Source};
+use std::collections::HashMap;
+
+/// Stands for every command that was acknowledged before the request.
+pub(super) const NOW: &str = "$now";
+/// The prefix of tokens.
+const TOKEN: &str = "s_";
+const TOKENS_MAX: usize = 100;
+/// The usual cause of an empty `min`.
+pub(super) const EMPTY: &str = "min is empty: in a shell, write \\$now or use single quotes";
+
+/// Whether an entry of `min` is a point in the log, rather than a field to aggregate.
+pub(super) fn is_position(entry: &str) -> bool {
+    entry == NOW || entry.starts_with(TOKEN)
+}
+
+/// The value of `min`.
+pub(super) struct Min {
+    pub is_now: bool,
+    pub cuts: Vec<Cut>,
+}
+
+impl Min {
+    /// Parses [`NOW`] and tokens of any kind, separated by commas.
+    pub(super) fn read(log: &Log, list: &str) -> Result<Min, Problem> {
+        let tokens = Vec::from_iter(list.split(',').filter(|entry| *entry != NOW));
+        if tokens.len() > TOKENS_MAX {
+            let detail = format!("min may have at most {TOKENS_MAX} tokens: use {NOW} instead");
+            return Err(Problem::invalid_query("min", detail));
+        }
+        let cuts = tokens.into_iter().map(|token| read_token(log, token));
+        let is_now = list.split(',').any(|entry| entry == NOW);
+        Ok(Min { is_now, cuts: cuts.collect::<Result<_, _>>()? })
+    }
+
+    /// The last event of each partition that the tokens cover.
+    pub(super) fn positions(self, log: &Log) -> Vec<(Partition, u64)> {
+        let mut last = HashMap::new();
+        for (partition, event_id) in self.cuts.into_iter().flat_map(|cut| positions(log, cut)) {
+            let known = last.entry(partition).or_default();
+            *known = event_id.max(*known);
+        }
+        last.into_iter().collect()
+    }
+}
 
 /// Chooses the primary or the replica for a read. `known` lists the route's parameters.
 pub(super) fn source<const N: usize>(
@@ -16,31 +60,32 @@ pub(super) fn source<const N: usize>(
     let log = app.partitions.log();
     let mut given = known.into_iter().zip(request::parameters(query, known)?);
     let min = given.find_map(|(name, value)| value.filter(|_| name == "min"));
-    let min_positions = match min.as_deref() {
+    let min = match min.as_deref() {
         None => return Ok(Source::primary(log)),
-        Some("any") => Vec::new(),
-        Some(token) => positions(log, read(log, token)?),
+        Some("any") => Min { is_now: false, cuts: Vec::new() },
+        Some(list) => Min::read(log, list)?,
     };
-    Ok(match app.feed.tail().replica() {
-        Some(replica) => Source::not_before(replica, min_positions),
+    Ok(match app.feed.tail().replica().filter(|_| !min.is_now) {
+        Some(replica) => Source::not_before(replica, min.positions(log)),
         None => Source::primary(log),
     })
 }
 
-/// Parses a token of any kind.
-pub(super) fn read(log: &Log, token: &str) -> Result<Cut, Problem> {
+fn read_token(log: &Log, token: &str) -> Result<Cut, Problem> {
     let cut = Cut::read(token, &log.identity(), usize::from(log.shards().get()));
-    cut.map_err(|_| {
-        Problem::new(
-            Code::InvalidToken,
+    let detail = match token {
+        "" => EMPTY,
+        _ if !token.starts_with(TOKEN) => "min must be $now, or tokens, which start with s_",
+        _ => {
             "the token was issued by another database, was issued before a restore or a failover \
-             that lost commits, or was altered",
-        )
-    })
+             that lost commits, or was altered"
+        }
+    };
+    cut.map_err(|_| Problem::new(Code::InvalidToken, detail))
 }
 
 /// The last event of each partition that a token covers.
-pub(super) fn positions(log: &Log, cut: Cut) -> Vec<(Partition, u64)> {
+fn positions(log: &Log, cut: Cut) -> Vec<(Partition, u64)> {
     match cut {
         Cut::Answer(Position { partition, event_id }) => vec![(partition, event_id)],
         Cut::Entity(cut) => {

@@ -318,14 +318,14 @@ pub(crate) fn prefers_html(headers: &HeaderMap) -> bool {
 }
 
 /// Returns the query parameters in the order of `known`. Fails on an unknown, repeated or
-/// undecodable parameter.
+/// undecodable parameter. `min` is a list, so its repetitions are joined by commas.
 ///
 /// `+` is literal, because no value contains spaces and time offsets contain plus signs.
 pub(crate) fn parameters<'q, const N: usize>(
     query: Option<&'q str>,
     known: [&'static str; N],
 ) -> Result<[Option<Cow<'q, str>>; N], Problem> {
-    let mut found = [const { None }; N];
+    let mut found: [Option<Cow<'q, str>>; N] = [const { None }; N];
     for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let name = percent_decode_str(name).decode_utf8_lossy();
@@ -342,11 +342,15 @@ pub(crate) fn parameters<'q, const N: usize>(
                 format!("{} is not UTF-8", known[index]),
             ));
         };
-        if found[index].replace(value).is_some() {
-            return Err(Problem::invalid_query(
-                known[index],
-                format!("{} is given more than once", known[index]),
-            ));
+        match &mut found[index] {
+            Some(list) if name == "min" => list.to_mut().extend([",", &value]),
+            Some(_) => {
+                return Err(Problem::invalid_query(
+                    &name,
+                    format!("{name} is given more than once"),
+                ));
+            }
+            none => *none = Some(value),
         }
     }
     Ok(found)

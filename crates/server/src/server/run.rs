@@ -239,7 +239,8 @@ async fn run(config: Settings, startup: Startup) -> Result<(), ServeError> {
     views.wait_until_running(VIEWS_MAX).await;
     let background = CancellationToken::new();
     let task_options = tasks::Options { running_max: config.tasks.running_max };
-    let tasks = Tasks::new(task_options, store.clone(), cluster.clone());
+    let tasks = Tasks::new(task_options, store.clone(), cluster.clone())
+        .with_indexes(http::JobIndexes(views.clone()));
     tasks.set_destinations(destinations(&config)?);
     tasks.start(background.clone()).await;
     let deliveries =

@@ -3,6 +3,8 @@
 use super::progress::Progress;
 use super::replay::{Expected, Replay, Stored, contributors};
 use crate::code::module::Module;
+use crate::collection::columns::is_same_unfit;
+use crate::collection::documents::UNFIT;
 use crate::definition::value::Value;
 use crate::rows::merge::Document;
 use crate::sink::query::Query;
@@ -211,9 +213,13 @@ impl Audit<'_> {
             (None, Some(_)) => Some("is missing".into()),
             (Some(_), None) => Some("exists, but does not follow from the log".into()),
             (Some(row), Some(expected)) => {
-                let columns = self.module.definition.columns.keys();
-                let columns = columns.zip(row.values.iter().zip(&expected.values));
-                let wrong = columns.filter(|(_, (value, expected))| value != expected);
+                let definition = &self.module.definition;
+                let columns =
+                    definition.columns.keys().zip(row.values.iter().zip(&expected.values));
+                let wrong = columns.filter(|(name, (value, expected))| match name.as_str() {
+                    UNFIT => !is_same_unfit(definition, value, expected),
+                    _ => value != expected,
+                });
                 let wrong: Vec<&str> = wrong.map(|(name, _)| name.as_str()).collect();
                 (!wrong.is_empty()).then(|| format!("differs from the log in {}", wrong.join(", ")))
             }

@@ -28,6 +28,15 @@ pub(crate) fn unfit_in(value: &Value) -> ColumnSet {
     value.text().and_then(|set| ColumnSet::from_str_radix(&set, 16).ok()).unwrap_or(0)
 }
 
+/// Whether two values of the column [`UNFIT`] can both be right for one document. Versions before
+/// 0.29.0 did not record times in seconds.
+pub(crate) fn is_same_unfit(definition: &Definition, one: &Value, other: &Value) -> bool {
+    let differing = unfit_in(one) ^ unfit_in(other);
+    definition.columns.iter().enumerate().all(|(at, (name, kind))| {
+        differing >> at & 1 == 0 || *definition.elements.get(name).unwrap_or(kind) == Kind::Time
+    })
+}
+
 /// Describes the values that fit a column.
 pub(crate) fn expected(definition: &Definition, column: &str) -> String {
     let of_elements = definition.elements.get(column);
@@ -37,7 +46,7 @@ pub(crate) fn expected(definition: &Definition, column: &str) -> String {
         }
         Kind::Number if definition.is_summed(column) => format!("a number below {SUMMED_MAX:e}"),
         Kind::Number => "a number that a 64-bit float holds exactly".into(),
-        Kind::Time => "a time".into(),
+        Kind::Time => "a time in RFC 3339 or in milliseconds".into(),
         kind => kind.expected().into(),
     };
     match of_elements {
@@ -95,7 +104,8 @@ impl Columns {
         (values, unfit)
     }
 
-    /// The value, and whether it is that of the document. A large integer is rounded in a `number`.
+    /// The value, and whether it is what the document means. A large integer is rounded in a
+    /// `number`, and seconds are read as milliseconds in a `time`.
     fn scalar(&self, name: &str, kind: Kind, json: &str) -> (Value, bool) {
         let value = documents::typed(kind, json);
         match value.filter(|value| check_limits(name, value, &self.definition).is_ok()) {
@@ -103,7 +113,7 @@ impl Columns {
                 let is_rounded = json.parse().is_ok_and(|integer: i128| integer != number as i128);
                 (Value::Number(number), !is_rounded)
             }
-            Some(value) => (value, true),
+            Some(value) => (value, kind != Kind::Time || !documents::is_in_seconds(json)),
             None => (Value::Null, false),
         }
     }

@@ -8,6 +8,7 @@ use crate::definition::value::{Kind, Value};
 use crate::definition::{Definition, KEY};
 use crate::rows::merge::Document;
 use quokka_core::EntityType;
+use std::ops::Range;
 
 /// Another name for the key in queries.
 pub const ID: &str = "entity_id";
@@ -35,6 +36,9 @@ pub use quokka_core::csv::IN_STATE;
 
 /// The longest path of a field.
 const PATH_BYTES_MAX: usize = 16 << 10;
+
+/// The times from 1973 to 2286 in seconds. As milliseconds, they are all in early 1970.
+pub(crate) const SECONDS_RANGE: Range<i64> = 100_000_000..10_000_000_000;
 
 /// The name of a type's generated view.
 pub fn view_of(entity_type: &str) -> EntityType {
@@ -122,6 +126,11 @@ pub fn time(text: &str) -> Option<Value> {
         None if text.starts_with("9999-12-3") => Kind::Time.from_text("9999-12-30T22:00:00Z"),
         None => None,
     })
+}
+
+/// Whether the JSON of a time is a number that was probably meant as seconds.
+pub(crate) fn is_in_seconds(json: &str) -> bool {
+    json.parse().is_ok_and(|number: f64| SECONDS_RANGE.contains(&(number as i64)))
 }
 
 /// The SQL name of a column: `address.zipCode` becomes `address_zip_code`. Tables are created with

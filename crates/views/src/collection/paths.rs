@@ -161,17 +161,35 @@ impl Paths {
         Some(at + 1)
     }
 
-    /// The state with only these fields, and the objects and arrays that lead to them.
-    pub fn project(&self, state: &str) -> String {
+    /// The state with only these fields, and the objects and arrays that lead to them. Fails with
+    /// the number of a path that has a position in an array, which cannot be selected.
+    pub fn project(&self, state: &str) -> Result<String, usize> {
         let mut out = String::new();
-        self.write_part(0, state, &mut out);
-        out
+        let leads_to = |node: usize, end: &usize| {
+            let parent = |at: &usize| Some(self.parents[*at]).filter(|_| *at > 0);
+            std::iter::successors(Some(*end), parent).any(|at| at == node)
+        };
+        match self.write_part(0, state, &mut out) {
+            Ok(()) => Ok(out),
+            Err(node) => Err(self.ends.iter().position(|end| leads_to(node, end)).unwrap_or(0)),
+        }
     }
 
-    fn write_part(&self, node: usize, json: &str, out: &mut String) {
+    /// Fails with the node of a position.
+    fn write_part(&self, node: usize, json: &str, out: &mut String) -> Result<(), usize> {
         let is_whole = |node| self.ends.contains(&node);
         if is_whole(node) {
-            return out.push_str(json);
+            out.push_str(json);
+            return Ok(());
+        }
+        for (key, child) in self.children[node].iter().filter(|_| json.starts_with('[')) {
+            // A number may also be a key of the objects in an array.
+            let has_key = |element| members(element).any(|(known, _)| known == **key);
+            if position(key).is_some_and(|at| elements(json).nth(at).is_some())
+                && !elements(json).any(has_key)
+            {
+                return Err(*child);
+            }
         }
         let is_kept = |node, json: &str| is_whole(node) || json.starts_with(['{', '[']);
         let in_array = elements(json).map(|element| (None, node, element));
@@ -187,9 +205,10 @@ impl Paths {
                 quokka_core::json::write_string(out, &key);
                 out.push(':');
             }
-            self.write_part(node, part, out);
+            self.write_part(node, part, out)?;
         }
         out.push(if json.starts_with('[') { ']' } else { '}' });
+        Ok(())
     }
 }
 
@@ -241,7 +260,15 @@ mod tests {
             (&["m.z", "s.t", "u"], r#"{"m":{}}"#),
             (&[], "{}"),
         ] {
-            assert_eq!(Paths::new(names.iter().map(|it| steps(it))).project(state), expected);
+            assert_eq!(
+                Paths::new(names.iter().map(|it| steps(it))).project(state).unwrap(),
+                expected
+            );
+        }
+        let project = |state| Paths::new(["m", "a.1.b"].map(steps)).project(state);
+        assert_eq!(project(state), Err(1));
+        for state in [r#"{"a":{"1":{"b":2}}}"#, r#"{"a":[{},{"1":{"b":2}}]}"#] {
+            assert_eq!(project(state).as_deref(), Ok(state));
         }
     }
 

@@ -5,6 +5,9 @@
 mod branches;
 pub(crate) mod changed_rows;
 pub mod fields;
+mod job_candidates;
+pub mod json_types;
+pub mod pattern;
 pub mod period;
 pub mod predicate;
 mod route;

@@ -1,5 +1,6 @@
 //! The periods of the calendar by which times can be grouped.
 
+use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
 
@@ -35,18 +36,35 @@ impl Period {
 
     /// The start of the period that has this time. Both are microseconds since 1970.
     pub(crate) fn start(self, time: i64, zone: &TimeZone) -> Option<i64> {
-        let local = zone.to_datetime(Timestamp::from_microsecond(time).ok()?);
+        let moment = Timestamp::from_microsecond(time).ok()?;
+        let local = zone.to_datetime(moment);
+        if self != Period::Hour {
+            return self.start_of_day(local.date(), zone);
+        }
+        let seconds = i64::from(local.minute()) * 60 + i64::from(local.second());
+        let start = time - seconds * 1_000_000 - time.rem_euclid(1_000_000);
+        if zone.to_offset(Timestamp::from_microsecond(start).ok()?) == zone.to_offset(moment) {
+            return Some(start);
+        }
+        // The clocks have changed into the middle of this hour.
+        let change = zone.preceding(Timestamp::from_microsecond(time + 1).ok()?).next()?;
+        Some(change.timestamp().as_microsecond())
+    }
+
+    /// Like [`Period::start`], for a date without a time, which was read as midnight in UTC. It is
+    /// the same date in every zone.
+    pub(crate) fn start_of_date(self, time: i64, zone: &TimeZone) -> Option<i64> {
+        let moment = Timestamp::from_microsecond(time).ok()?;
+        self.start_of_day(TimeZone::UTC.to_datetime(moment).date(), zone)
+    }
+
+    /// The start of the period in which this day begins.
+    fn start_of_day(self, day: Date, zone: &TimeZone) -> Option<i64> {
         let first_day = match self {
-            Period::Hour => {
-                let seconds = i64::from(local.minute()) * 60 + i64::from(local.second());
-                return Some(time - seconds * 1_000_000 - time.rem_euclid(1_000_000));
-            }
-            Period::Day => local.date(),
-            Period::Week => {
-                local.date().checked_sub(local.weekday().to_monday_zero_offset().days()).ok()?
-            }
-            Period::Month => local.date().first_of_month(),
-            Period::Year => local.date().first_of_year(),
+            Period::Hour | Period::Day => day,
+            Period::Week => day.checked_sub(day.weekday().to_monday_zero_offset().days()).ok()?,
+            Period::Month => day.first_of_month(),
+            Period::Year => day.first_of_year(),
         };
         Some(first_day.to_zoned(zone.clone()).ok()?.timestamp().as_microsecond())
     }
@@ -68,6 +86,10 @@ mod tests {
             ("hour", "Europe/Berlin", "2026-10-25T00:30:00.5Z", "2026-10-25T02:00:00+02:00"),
             ("hour", "Europe/Berlin", "2026-10-25T01:30:00Z", "2026-10-25T02:00:00+01:00"),
             ("hour", "Asia/Kathmandu", "2026-01-01T00:00:00Z", "2026-01-01T05:00:00+05:45"),
+            ("hour", "Australia/Lord_Howe", "2026-10-03T15:45:00Z", "2026-10-04T02:30:00+11:00"),
+            ("hour", "Australia/Lord_Howe", "2026-04-04T15:00:00Z", "2026-04-05T01:30:00+10:30"),
+            ("hour", "Pacific/Chatham", "2026-09-26T14:05:00Z", "2026-09-27T03:45:00+13:45"),
+            ("hour", "Pacific/Chatham", "2026-09-26T13:59:00Z", "2026-09-27T02:00:00+12:45"),
             ("hour", "UTC", "1969-12-31T23:59:59.5Z", "1969-12-31T23:00:00+00:00"),
             ("day", "Europe/Berlin", "2026-10-25T22:59:59Z", "2026-10-25T00:00:00+02:00"),
             // This day had no midnight.

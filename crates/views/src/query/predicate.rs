@@ -4,8 +4,11 @@
 //! same meaning for the values that fit their columns.
 
 use super::fields::Fields;
+use super::json_types::JsonTypes;
+use super::pattern::Pattern;
 use crate::definition::value::Value;
 use crate::sink::query::{Field, Test};
+use std::sync::Arc;
 
 /// The most values that a sink is asked to exclude.
 pub const EXCLUDED_MAX: usize = 50;
@@ -20,7 +23,7 @@ pub enum Predicate<T = Test> {
     /// This does not hold.
     Not(Box<Predicate<T>>),
     /// One of the values that the field's path reaches passes the check. Only a virtual column can
-    /// have a check other than [`Check::Passes`].
+    /// have a check other than [`Check::Passes`] or [`Check::Matches`].
     Of(Field, Check<T>),
 }
 
@@ -32,6 +35,10 @@ pub enum Check<T = Test> {
     Passes(Vec<T>),
     /// The value, or one of its elements, equals this canonical JSON.
     Equals(String),
+    /// The value, or one of its elements, is a string in which the pattern occurs.
+    Matches(Arc<Pattern>),
+    /// The value, or one of its elements, has one of these types.
+    Type(JsonTypes),
     /// The value is not missing.
     Exists,
     /// The value is an array of this length.

@@ -6,8 +6,10 @@
 //! If the index gives the order, a scan that reaches its budget returns a short page with a cursor.
 //! Any other scan needs all candidates, and fails instead. A scan is not a snapshot.
 
+mod combinations;
 mod compare;
 mod condition;
+mod first;
 mod groups;
 pub(crate) mod plan;
 pub mod single;
@@ -15,21 +17,24 @@ mod virtual_columns;
 mod warnings;
 
 use super::fields::Fields;
-use super::predicate::Predicate;
+use super::predicate::{Check, Predicate};
 use super::states;
 use super::warning::Warning;
 use crate::collection::documents::STATE;
 use crate::definition::value::Value;
 use crate::offload::offload;
 use crate::rows::merge::Document;
-use crate::sink::query::{Field, Filter, Group, GroupQuery, Index, Ordering, Query, Test};
+use crate::sink::query::{
+    Field, Filter, Group, GroupQuery, Index, Ordering, Query, Test, position,
+};
 use crate::sink::{Sink, SinkError};
 use compare::SortKey;
 use condition::{Candidate, Condition, WORK_MAX};
+use first::First;
 use plan::Source;
 use quokka_engine::partition::Partitions;
 use quokka_storage::log::Background;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::task::yield_now;
 use virtual_columns::VirtualColumns;
@@ -115,15 +120,6 @@ pub(crate) struct Scan {
     advice: String,
 }
 
-/// The values of a row's sort keys.
-pub(crate) fn position(row: &Document, order: &[Ordering]) -> Vec<Value> {
-    let value = |ordering: &Ordering| match ordering.field {
-        Field::Key => Value::Text(row.key.clone()),
-        Field::Column(column) => row.values[column].clone(),
-    };
-    order.iter().map(value).collect()
-}
-
 fn weight(row: &Document) -> usize {
     row.key.len() + row.origin.weight() + weight_of(&row.values)
 }
@@ -198,21 +194,58 @@ impl Scan {
                 self.each((fields, None), sink, after, budget, keep).await?;
             return Ok(ScanPage { items, next, scanned: Some(scanned), warnings });
         };
-        let directions = || order.iter().map(|ordering| ordering.is_descending);
-        let mut first = First::new(after.map(|after| SortKey::at(after, directions())), limit);
+        let after = after.map(|after| SortKey::at(after, directions(order)));
+        let keep = |row| (weight(&row), stored(row));
+        self.sort(fields, sink, First::new(after, limit), budget, keep).await
+    }
+
+    /// Returns a page without items, whose cursor is after the first rows.
+    pub(crate) async fn skip(
+        &self,
+        fields: &Fields,
+        sink: &dyn Sink,
+        count: usize,
+        budget: &Budget,
+    ) -> Result<ScanPage<Document>, SinkError> {
+        let (next, scanned, warnings) = if self.source.sorted.is_some() {
+            let page =
+                self.sort(fields, sink, First::new(None, count), budget, |_| (0, ())).await?;
+            (page.next, page.scanned, page.warnings)
+        } else {
+            let mut left = count;
+            let skip = |_| {
+                left -= 1;
+                left > 0
+            };
+            let pass = self.each((fields, None), sink, None, budget, skip).await?;
+            if left > 0 && pass.next.is_some() {
+                return Err(self.over_budget("to reach its offset", fields, budget));
+            }
+            (pass.next, Some(pass.scanned), pass.warnings)
+        };
+        Ok(ScanPage { items: Vec::new(), next, scanned, warnings })
+    }
+
+    /// Offers all matching rows to `first`. `keep` returns the size and the item of a row.
+    async fn sort<T>(
+        &self,
+        fields: &Fields,
+        sink: &dyn Sink,
+        mut first: First<T>,
+        budget: &Budget,
+        keep: impl Fn(Document) -> (usize, T),
+    ) -> Result<ScanPage<T>, SinkError> {
         // A row that changes during the scan may be read twice.
-        let mut met = HashSet::new();
-        let keep = |row: Document| {
+        let (mut met, order) = (HashSet::new(), self.order());
+        let offer = |row: Document| {
             if met.insert(row.key.clone()) {
-                first.offer(
-                    SortKey::of(position(&row, order), directions()),
-                    weight(&row),
-                    stored(row),
-                );
+                let key = SortKey::of(position(&row, order), directions(order));
+                let (bytes, item) = keep(row);
+                first.offer(key, bytes, item);
             }
             true
         };
-        let pass = self.all((fields, None), sink, budget, keep).await?;
+        let pass = self.all((fields, None), sink, budget, offer).await?;
         Ok(first.finish(pass))
     }
 
@@ -262,15 +295,18 @@ impl Scan {
     ) -> Result<Pass, SinkError> {
         match self.each((fields, groups), sink, None, budget, visit).await? {
             pass @ Pass { next: None, .. } => Ok(pass),
-            Pass { .. } => Err(SinkError::Refused(format!(
-                "to sort or aggregate, this query would scan more than {} {} (views.scan_max) or \
-                 {} MiB: {}",
-                budget.rows_max,
-                if fields.is_type() { "documents" } else { "rows" },
-                BYTES_MAX >> 20,
-                self.advice
-            ))),
+            Pass { .. } => Err(self.over_budget("to count, sort or aggregate", fields, budget)),
         }
+    }
+
+    fn over_budget(&self, purpose: &str, fields: &Fields, budget: &Budget) -> SinkError {
+        SinkError::Refused(format!(
+            "{purpose}, this query would scan more than {} {} (views.scan_max) or {} MiB: {}",
+            budget.rows_max,
+            if fields.is_type() { "documents" } else { "rows" },
+            BYTES_MAX >> 20,
+            self.advice
+        ))
     }
 
     /// Passes the matching rows, with their virtual columns, to `visit` until it returns false or
@@ -288,8 +324,13 @@ impl Scan {
         let (mut scanned, mut observed) = (0, Observed::new(fields));
         let mut bytes = budget.filtered.load(Relaxed);
         let columns = VirtualColumns::new(fields, &self.keys, words_of(filter));
-        let mut steps = fields.paths().len();
-        self.condition.for_each_check(&mut |_, _| steps += 1);
+        let (mut steps, mut pattern_passes) = (fields.paths().len(), 0);
+        self.condition.for_each_check(&mut |_, check| {
+            steps += 1;
+            if let Check::Matches(pattern) = check {
+                pattern_passes += pattern.work_per_byte();
+            }
+        });
         let (definition, needs_states) = (&*fields.definition, fields.needs_states());
         let shows_states = groups.is_none() || needs_states || !fields.is_type();
         let unused = definition.column(STATE).filter(|_| !shows_states).map(|(column, _)| column);
@@ -298,13 +339,19 @@ impl Scan {
             let throttle =
                 budget.partitions.as_ref().map(|it| it.log().throttle(Background::QueryScan));
             let mut page = sink.find_values(&query, unused).await?;
+            let has_dates =
+                !needs_states && page.documents.iter().any(|it| columns.may_be_date(it));
+            if has_dates {
+                page = sink.find_values(&query, None).await?;
+            }
+            let needs_states = needs_states || has_dates;
             if needs_states {
                 let partitions = budget.partitions.as_ref();
                 page.has_more |= states::load(definition, partitions, &mut page.documents).await?;
             }
             let has_more = page.has_more && !page.documents.is_empty();
             // Each step may pass over all arrays of a state.
-            let passes = if needs_states { steps } else { 1 };
+            let passes = pattern_passes + if needs_states { steps } else { 1 };
             let work = |row| weight(row) * passes + steps * STEP_BYTES;
             let work = page.documents.iter().map(work).sum();
             let (mut rows, mut is_stopped) = (page.documents.into_iter(), false);
@@ -360,7 +407,8 @@ impl Scan {
         let (matches, work) = (candidate.meets(&self.condition, None), candidate.work.get());
         if work > WORK_MAX {
             return Err(SinkError::Refused(format!(
-                "the filters examine more than {} MiB of arrays in one document: use fewer",
+                "the filters examine more than {} MiB of arrays and strings in one document: use fewer, or \
+                 simpler patterns",
                 WORK_MAX >> 20
             )));
         }
@@ -373,6 +421,10 @@ impl Scan {
     }
 }
 
+fn directions(order: &[Ordering]) -> impl Iterator<Item = bool> {
+    order.iter().map(|ordering| ordering.is_descending)
+}
+
 fn words_of(filter: &Filter) -> &[String] {
     filter.words.as_deref().unwrap_or_default()
 }
@@ -382,41 +434,4 @@ fn keys_too_large() -> SinkError {
         "the fields in order or by exceed {} MiB in one document: sort or group by smaller fields",
         RESULT_BYTES_MAX >> 20
     ))
-}
-
-/// Keeps the first page after a cursor, of items that arrive in any order.
-struct First<T> {
-    after: Option<SortKey>,
-    limit: usize,
-    kept: BTreeMap<SortKey, (usize, T)>,
-    bytes: usize,
-    /// The first item that did not fit.
-    end: Option<SortKey>,
-}
-
-impl<T> First<T> {
-    fn new(after: Option<SortKey>, limit: usize) -> First<T> {
-        First { after, limit, kept: BTreeMap::new(), bytes: 0, end: None }
-    }
-
-    fn offer(&mut self, key: SortKey, bytes: usize, item: T) {
-        if self.after.as_ref().is_some_and(|after| key <= *after)
-            || self.end.as_ref().is_some_and(|end| key >= *end)
-        {
-            return;
-        }
-        self.bytes += bytes;
-        self.kept.insert(key, (bytes, item));
-        while self.kept.len() > self.limit || (self.bytes > RESULT_BYTES_MAX && self.kept.len() > 1)
-        {
-            let Some((key, (bytes, _))) = self.kept.pop_last() else { break };
-            (self.end, self.bytes) = (Some(key), self.bytes - bytes);
-        }
-    }
-
-    fn finish(self, Pass { scanned, warnings, .. }: Pass) -> ScanPage<T> {
-        let next = self.end.and(self.kept.last_key_value()).map(|(key, _)| key.values());
-        let items = self.kept.into_values().map(|(_, item)| item).collect();
-        ScanPage { items, next, scanned: Some(scanned), warnings }
-    }
 }

@@ -3,12 +3,12 @@
 use super::fields::{self, Fields};
 pub use super::route::Selection;
 use super::route::{Method, Planning, Route};
-use super::scan::{self, Budget, ScanPage};
+use super::scan::{Budget, ScanPage};
 use super::slots::Reads;
 use super::{period, states};
 use crate::definition::value::Value;
 use crate::rows::merge::Document;
-use crate::sink::query::{Field, Group, GroupQuery, Ordering, Query, Test};
+use crate::sink::query::{self, Field, Group, GroupQuery, Ordering, Query, Test};
 use crate::sink::{Sink, SinkError};
 use quokka_platform::task::BoxFuture;
 use std::sync::Arc;
@@ -23,6 +23,17 @@ pub struct Select {
     tests: Vec<(Field, Test)>,
     route: Route,
 }
+
+/// Where a page begins.
+pub enum Start {
+    /// After a cursor, or else with the first result.
+    After(Option<Vec<Value>>),
+    /// After this many results, which is at least one.
+    Offset(usize),
+}
+
+/// How many groups are read at once to skip them.
+const SKIPPED_GROUPS_MAX: usize = 5000;
 
 /// A page that needed no scan.
 fn unscanned<T>(items: Vec<T>, next: Option<Vec<Value>>) -> ScanPage<T> {
@@ -86,21 +97,28 @@ impl Select {
         }
     }
 
-    /// Returns the rows after a cursor.
+    /// Returns a page of rows.
     pub fn rows<'a>(
         &'a self,
-        after: Option<Vec<Value>>,
+        start: Start,
         limit: usize,
         budget: &'a Budget,
     ) -> BoxFuture<'a, Result<ScanPage<Document>, SinkError>> {
         Box::pin(async move {
+            let after = match start {
+                Start::After(after) => after,
+                Start::Offset(count) => match self.skip_rows(count, budget).await? {
+                    ScanPage { next: next @ Some(_), .. } => next,
+                    nothing_left => return Ok(nothing_left),
+                },
+            };
             let (mut page, definition) =
                 (self.find(after, limit, budget).await?, &self.fields.definition);
             // A scan that computes virtual columns has already loaded the states.
             if !(self.fields.needs_states() && matches!(self.route.method, Method::Scan(_))) {
                 if states::load(definition, budget.partitions.as_ref(), &mut page.items).await? {
                     page.next = page.items.last().map(|last| match &self.route.method {
-                        Method::Sink(..) => scan::position(last, self.order()),
+                        Method::Sink(..) => query::position(last, self.order()),
                         Method::Scan(scan) => scan.cursor(last),
                     });
                 }
@@ -109,6 +127,23 @@ impl Select {
             }
             Ok(page)
         })
+    }
+
+    /// Returns a page without items, whose cursor is after the first rows.
+    async fn skip_rows(
+        &self,
+        limit: usize,
+        budget: &Budget,
+    ) -> Result<ScanPage<Document>, SinkError> {
+        let (filter, plan) = match &self.route.method {
+            Method::Sink(filter, plan) => (filter.clone(), plan.clone()),
+            Method::Scan(scan) => {
+                return scan.skip(&self.fields, &*self.route.sink, limit, budget).await;
+            }
+        };
+        let next =
+            self.route.sink.cursor_after(&Query { filter, plan, after: None, limit }).await?;
+        Ok(unscanned(Vec::new(), next))
     }
 
     async fn find(
@@ -125,39 +160,59 @@ impl Select {
         };
         let page = self.route.sink.find_values(&Query { filter, plan, after, limit }, None).await?;
         let last = page.documents.last().filter(|_| page.has_more);
-        let next = last.map(|last| scan::position(last, self.order()));
+        let next = last.map(|last| query::position(last, self.order()));
         Ok(unscanned(page.documents, next))
     }
 
-    /// Returns the groups after a cursor. There are none if the query returns rows.
+    /// Returns a page of groups. There are none if the query returns rows.
     pub fn groups<'a>(
         &'a self,
-        after: Option<Vec<Value>>,
+        start: Start,
         limit: usize,
         budget: &'a Budget,
     ) -> BoxFuture<'a, Result<ScanPage<Group>, SinkError>> {
         Box::pin(async move {
-            let Some(groups) = self.groups.clone() else {
-                return Ok(unscanned(Vec::new(), None));
+            let (mut after, mut to_skip) = match start {
+                Start::After(after) => (after, 0),
+                Start::Offset(count) => (None, count),
             };
-            let mut query = GroupQuery { after, limit, ..groups };
-            (query.filter, query.index) = match &self.route.method {
-                Method::Sink(filter, plan) => (filter.clone(), plan.index),
-                Method::Scan(scan) => {
-                    let mut page =
-                        scan.groups(&self.fields, &*self.route.sink, &query, budget).await?;
-                    page.items.iter_mut().for_each(|group| self.show_periods(&query, group));
-                    return Ok(page);
+            while to_skip > 0 {
+                let skipped =
+                    self.find_groups(after, to_skip.min(SKIPPED_GROUPS_MAX), budget).await?;
+                if skipped.next.is_none() {
+                    return Ok(ScanPage { items: Vec::new(), ..skipped });
                 }
-            };
-            for by in &mut query.by {
-                *by = self.fields.elements_of(Field::Column(*by)).unwrap_or(*by);
+                (after, to_skip) = (skipped.next, to_skip - skipped.items.len());
             }
-            let page = self.route.sink.group(&query).await?;
-            let last = page.groups.last().filter(|_| page.has_more);
-            let next = last.map(|last| last.place(&query.order));
-            Ok(unscanned(page.groups, next))
+            self.find_groups(after, limit, budget).await
         })
+    }
+
+    async fn find_groups(
+        &self,
+        after: Option<Vec<Value>>,
+        limit: usize,
+        budget: &Budget,
+    ) -> Result<ScanPage<Group>, SinkError> {
+        let Some(groups) = self.groups.clone() else {
+            return Ok(unscanned(Vec::new(), None));
+        };
+        let mut query = GroupQuery { after, limit, ..groups };
+        (query.filter, query.index) = match &self.route.method {
+            Method::Sink(filter, plan) => (filter.clone(), plan.index),
+            Method::Scan(scan) => {
+                let mut page = scan.groups(&self.fields, &*self.route.sink, &query, budget).await?;
+                page.items.iter_mut().for_each(|group| self.show_periods(&query, group));
+                return Ok(page);
+            }
+        };
+        for by in &mut query.by {
+            *by = self.fields.elements_of(Field::Column(*by)).unwrap_or(*by);
+        }
+        let page = self.route.sink.group(&query).await?;
+        let last = page.groups.last().filter(|_| page.has_more);
+        let next = last.map(|last| last.place(&query.order));
+        Ok(unscanned(page.groups, next))
     }
 
     /// Shows the start of each period on the clocks of its zone.

@@ -80,7 +80,7 @@ impl Finding {
 }
 
 impl Flaws {
-    /// The warnings of one caller's queries. `is_fresh` rules out an earlier finding.
+    /// The warnings of one caller's queries. With `is_fresh`, none of them is outdated.
     pub(crate) async fn warnings(
         &self,
         view: &Subject<'_>,
@@ -95,7 +95,11 @@ impl Flaws {
             return Ok(Vec::new());
         }
         let known = self.0.lock().get(view.name).cloned();
-        let known = known.filter(|finding| !is_fresh && finding.serves(view, definition, named));
+        // The journal shows when a warning begins, but only the database shows that one has ended.
+        let is_clear =
+            |it: &Finding| view.journal.is_some() && it.unfit & named == 0 && !it.is_migrating;
+        let known =
+            known.filter(|it| (!is_fresh || is_clear(it)) && it.serves(view, definition, named));
         let Finding { mut unfit, is_migrating, .. } = match known {
             Some(finding) => finding,
             None => {
@@ -130,26 +134,40 @@ async fn unfit_columns(
     sink: &dyn Sink,
     visible: &[(Field, Test)],
 ) -> Result<ColumnSet, SinkError> {
-    let index = definition.indexes.iter().position(|index| index == &[UNFIT]);
-    let (Some((column, _)), Some(index)) = (definition.column(UNFIT), index) else { return Ok(0) };
+    let sets = unfit_sets(definition, sink, visible).await?;
+    Ok(sets.iter().map(columns::unfit_in).fold(0, |all, set| all | set))
+}
+
+/// The column [`UNFIT`] and its index, if the view has them.
+pub(super) fn unfit_index(definition: &Definition) -> Option<(usize, Index)> {
+    let index = definition.indexes.iter().position(|index| index == &[UNFIT])?;
+    Some((definition.column(UNFIT)?.0, Index::Declared(index)))
+}
+
+/// The distinct values of the column [`UNFIT`] in the visible rows, in ascending order.
+pub(super) async fn unfit_sets(
+    definition: &Definition,
+    sink: &dyn Sink,
+    visible: &[(Field, Test)],
+) -> Result<Vec<Value>, SinkError> {
+    let Some((column, index)) = unfit_index(definition) else { return Ok(Vec::new()) };
     let is_set = Test::Above { bound: Value::Text(String::new()), is_included: false };
     let tests = [&[(Field::Column(column), is_set)], visible].concat();
     let mut query = GroupQuery {
         filter: Filter { tests, words: None },
-        index: Some(Index::Declared(index)),
+        index: Some(index),
         by: vec![column],
         order: GroupOrdering::by_columns(1),
         limit: PAGE,
         ..GroupQuery::default()
     };
-    let mut unfit = 0;
+    let mut sets = Vec::new();
     loop {
         let page = sink.group(&query).await?;
-        let sets = page.groups.iter().flat_map(|group| &group.by).map(columns::unfit_in);
-        unfit = sets.fold(unfit, |all, set| all | set);
+        sets.extend(page.groups.iter().flat_map(|group| group.by.clone()));
         query.after = page.groups.last().filter(|_| page.has_more).map(|last| last.by.clone());
         if query.after.is_none() {
-            return Ok(unfit);
+            return Ok(sets);
         }
     }
 }

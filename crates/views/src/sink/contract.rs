@@ -1,8 +1,9 @@
 //! The `Sink` trait and its contract.
 
 use crate::definition::Definition;
+use crate::definition::value::Value;
 use crate::rows::merge::Document;
-use crate::sink::query::{Branch, Field, Group, GroupQuery, Query, Test};
+use crate::sink::query::{Branch, Field, Group, GroupQuery, Query, Test, position};
 use async_trait::async_trait;
 use quokka_core::{EntityType, Partition, ShardId};
 use std::collections::{BTreeMap, HashMap};
@@ -10,6 +11,8 @@ use std::sync::Arc;
 
 /// The default prefix of key and index names.
 pub const PREFIX: &str = "quokka";
+/// How many rows are read at once to skip them.
+const SKIPPED_MAX: usize = 1000;
 
 /// Why a sink operation failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -195,6 +198,22 @@ pub trait Sink: Send + Sync + 'static {
         _unused: Option<usize>,
     ) -> Result<Documents, SinkError> {
         self.find(query).await
+    }
+
+    /// The cursor after all `limit` rows of a query, or `None` if no rows follow them.
+    #[doc(hidden)]
+    async fn cursor_after(&self, query: &Query) -> Result<Option<Vec<Value>>, SinkError> {
+        let (mut left, mut query) = (query.limit, query.clone());
+        while left > 0 {
+            query.limit = left.min(SKIPPED_MAX);
+            let page = self.find_values(&query, None).await?;
+            let Some(last) = page.documents.last().filter(|_| page.has_more) else {
+                return Ok(None);
+            };
+            query.after = Some(position(last, &query.plan.order));
+            left = left.saturating_sub(page.documents.len());
+        }
+        Ok(query.after)
     }
 
     /// Aggregates the rows that match a query.

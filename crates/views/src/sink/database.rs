@@ -428,6 +428,29 @@ impl Sink for Database {
         self.page(Fetch::ValuesExcept(unused), query).await
     }
 
+    async fn cursor_after(&self, query: &Query) -> Result<Option<Vec<Value>>, SinkError> {
+        // With only the sort keys, the database may skip the rows within the index.
+        let (mut select, order) = (Statement::select(), &query.plan.order);
+        select
+            .from(name(&self.table))
+            .column(KEY)
+            .exprs(order.iter().map(|it| self.column(it.field)));
+        self.limit_to(&mut select, query);
+        select.cond_where(Condition::all().add(Expr::col(DELETED).eq(false)));
+        select.limit(2).offset(query.limit.saturating_sub(1) as u64);
+        let statement = self.through_branches(select, query.plan.index, Some(query));
+        let Ok([last, _]) = <[Cells; 2]>::try_from(self.store.select(statement, usize::MAX).await?)
+        else {
+            return Ok(None);
+        };
+        let columns = &self.definition.columns;
+        let read = |(cell, ordering): (_, &Ordering)| {
+            read_cell(cell, Field::find(ordering.field.name(columns), columns)?.1)
+        };
+        let cursor: Option<_> = last.into_iter().skip(1).zip(order).map(read).collect();
+        cursor.map(Some).ok_or_else(|| self.unreadable())
+    }
+
     async fn group(&self, query: &GroupQuery) -> Result<Groups, SinkError> {
         self.find_groups(query).await
     }

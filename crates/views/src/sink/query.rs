@@ -2,6 +2,7 @@
 
 use crate::definition::value::{Kind, Value};
 use crate::definition::{Definition, INDEX_COLUMNS_MAX, INDEXES_MAX, KEY, search};
+use crate::rows::merge::Document;
 use std::collections::BTreeMap;
 
 /// A field of a row that a query refers to.
@@ -103,6 +104,15 @@ impl Query {
         let plan = Plan { order, index: Some(Index::Key) };
         Query { filter: Filter::default(), plan, after: None, limit }
     }
+}
+
+/// The values of a row's sort keys, for use as a cursor.
+pub(crate) fn position(row: &Document, order: &[Ordering]) -> Vec<Value> {
+    let value = |ordering: &Ordering| match ordering.field {
+        Field::Key => Value::Text(row.key.clone()),
+        Field::Column(column) => row.values[column].clone(),
+    };
+    order.iter().map(value).collect()
 }
 
 /// An aggregate function.

@@ -36,7 +36,7 @@ const SAMPLE_BYTES_MAX: usize = 512 << 10;
 /// What a job would do with a range of its documents.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct DryRun {
-    /// The number of ids in the range.
+    /// The number of ids in the range, or of its candidates from an index.
     pub examined: u64,
     /// How many documents match.
     pub matching: u64,
@@ -124,9 +124,20 @@ impl Tasks {
             let last = scan::last_id(self.store(), &options.entity_type).await?;
             let (mut run, end) =
                 (DryRun { next: after, ..DryRun::default() }, Instant::now() + TIME_MAX);
+            let mut has_index = true;
             loop {
                 let throttle = self.partitions().log().throttle(Background::Job);
-                let mut page = selection.page(run.next.as_ref(), &last, PAGE).await?;
+                let indexed = match has_index {
+                    true => {
+                        selection.candidates(run.next.as_ref(), &last).await.unwrap_or_default()
+                    }
+                    false => None,
+                };
+                has_index = indexed.is_some();
+                let mut page = match indexed {
+                    Some(found) => found.ids.into_iter().map(|id| (id, None)).collect(),
+                    None => selection.page(run.next.as_ref(), &last, PAGE).await?,
+                };
                 run.next = None;
                 for part in page.chunks_mut(PART) {
                     selection.decide(part).await?;

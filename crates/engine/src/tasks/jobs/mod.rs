@@ -1,7 +1,8 @@
 //! Jobs: one command for every matching document of a type.
 //!
-//! A job walks the ids of the event table in order, so it depends on no index. All its commands
-//! have the same command id, and the unique key alone ensures that a document gets at most one.
+//! A job visits ids in order: the candidates from an index if one serves its filter, and otherwise
+//! all ids of the event table. All its commands have the same command id, and the unique key alone
+//! ensures that a document gets at most one.
 //! The stored progress only saves work: any node may repeat any part, and counts what it finds.
 //!
 //! A job is a task with its own poller, and its progress is in `quokka_jobs`. Each command is
@@ -9,6 +10,7 @@
 //! worker evaluates the filter (`partition::job_filters`).
 
 mod dry_run;
+mod indexes;
 mod operate;
 mod pace;
 mod selection;
@@ -16,6 +18,7 @@ mod slices;
 mod window;
 
 pub use dry_run::{DryRun, Sample, SampleChange};
+pub use indexes::{CandidateRange, Indexes};
 pub use operate::{JobError, JobState, JobStatus};
 pub use slices::CLIENTS_PATH;
 pub(super) use slices::Jobs;

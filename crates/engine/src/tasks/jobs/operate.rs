@@ -170,9 +170,9 @@ impl Tasks {
         self.partitions().log().refresh_catalog().await?;
         while let Some(mut job @ Job { ended_at: None, .. }) = jobs::of(self.store(), id).await? {
             let options = JobOptions::parse(&job.options).map_err(StoreError::Corrupt)?;
-            // What its filter has noted is of the earlier documents.
-            (job.progress.shape, job.progress.observed) =
-                (Some(self.shape_of(&options)), Vec::new());
+            // Its candidates, and what its filter has noted, are of the earlier documents.
+            (job.progress.shape, job.progress.observed, job.progress.candidates) =
+                (Some(self.shape_of(&options)), Vec::new(), None);
             if jobs::save(self.store(), &job).await? {
                 break;
             }

@@ -40,7 +40,7 @@ pub(super) type Candidate = (EntityId, Option<Verdict>);
 pub(super) struct Selection<'s> {
     pub tasks: &'s Tasks,
     pub options: &'s JobOptions,
-    code: Arc<dyn Handlers>,
+    pub code: Arc<dyn Handlers>,
     filter: Option<Arc<dyn JobFilter>>,
     handoff: Option<Handoff<'s>>,
 }

@@ -14,7 +14,7 @@ use futures_util::future::{BoxFuture, join, join_all, try_join_all};
 use quokka_core::tasks::{Cause, JobId, JobOptions};
 use quokka_platform::clock::now_micros;
 use quokka_platform::metrics::count_failed_task_command;
-use quokka_storage::store::tasks::jobs::{self, Job, Progress};
+use quokka_storage::store::tasks::jobs::{self, Candidates, Job, Progress};
 use quokka_storage::store::tasks::{self, Retry, Row};
 use quokka_storage::store::{StoreError, deliveries, scan};
 use std::time::Duration;
@@ -30,6 +30,8 @@ const RETRY_STEP: i64 = 500;
 const RETRY_MAX: i64 = 10_000;
 /// This many errors in a row count as a failure.
 const REPORTED_FROM: u32 = 3;
+/// After this many, a job no longer waits for its index, and passes over all ids.
+const INDEX_ATTEMPTS_MAX: u32 = REPORTED_FROM - 1;
 /// The maximum size of the requests of a window.
 const REQUESTS_BYTES_MAX: usize = 4 << 20;
 /// A window is read in at most this many concurrent parts, each of at least that many documents.
@@ -73,7 +75,7 @@ impl Tasks {
             let options = JobOptions::parse(&job.options).map_err(StoreError::Corrupt)?;
             let reason = match job.is_cancelled {
                 true => None,
-                false => self.advance(&mut job, &options, claimed).await.err(),
+                false => self.advance(&mut job, &options, (claimed, row.attempts)).await.err(),
             };
             job.progress.task = (row.version, row.first_at);
             if job.is_cancelled || job.progress.is_complete {
@@ -129,18 +131,58 @@ impl Tasks {
     }
 
     /// Runs windows. The progress covers those that are complete, even after an error.
-    /// `claimed` is when the statement began that has just claimed the task.
+    /// `claimed` is when the statement began that has just claimed the task, after as many failed
+    /// `attempts`.
     async fn advance(
         &self,
         job: &mut Job,
         options: &JobOptions,
-        claimed: Instant,
+        (claimed, attempts): (Instant, u32),
     ) -> Result<(), String> {
         let commit_time = claimed.elapsed();
         let selection = Selection::new(self, options)?.with_handoff();
-        let ended = self.run_windows(job, &selection, (claimed, commit_time)).await;
+        let work = async {
+            self.prepare(job, &selection, attempts).await?;
+            self.run_windows(job, &selection, (claimed, commit_time)).await
+        };
+        let ended = work.await;
         job.progress.warnings = selection.warnings(&mut job.progress.observed);
         ended
+    }
+
+    /// Fixes the bounds of the job, and stores its next candidates if it has used them up.
+    async fn prepare(
+        &self,
+        job: &mut Job,
+        selection: &Selection<'_>,
+        attempts: u32,
+    ) -> Result<(), String> {
+        let (Job { id, progress, started_at, .. }, options) = (&mut *job, selection.options);
+        let text = |it: StoreError| it.to_string();
+        let shape = *progress.shape.get_or_insert_with(|| self.shape_of(options));
+        self.check_servers(options, *started_at, progress).await?;
+        let last = match progress.last.take() {
+            Some(last) => last,
+            None => scan::last_id(self.store(), &options.entity_type).await.map_err(text)?,
+        };
+        let last = progress.last.insert(last);
+        self.check_shape(id, selection, shape)?;
+        if options.filter.is_none() {
+            progress.candidates = None;
+        }
+        if progress.candidates.as_ref().is_none_or(|it| it.are_last || !it.ids.is_empty()) {
+            return Ok(());
+        }
+        progress.candidates = match selection.candidates(progress.after.as_ref(), last).await {
+            Err(reason) if attempts < INDEX_ATTEMPTS_MAX => return Err(reason),
+            found => found.unwrap_or_default(),
+        };
+        if progress.candidates.as_ref().is_none_or(|it| !it.ids.is_empty()) {
+            let is_saved = jobs::save(self.store(), job).await.map_err(text)?;
+            is_saved.then_some(()).ok_or("another node has changed its progress")?;
+            job.revision += 1;
+        }
+        Ok(())
     }
 
     async fn run_windows(
@@ -151,28 +193,29 @@ impl Tasks {
     ) -> Result<(), String> {
         let (options, deadline) =
             (selection.options, claimed + Duration::from_millis(CLAIM as u64));
-        let shape = *progress.shape.get_or_insert_with(|| self.shape_of(options));
-        let text = |it: StoreError| it.to_string();
-        self.check_servers(options, *started_at, progress).await?;
-        let last = match progress.last.clone() {
-            Some(last) => last,
-            None => scan::last_id(self.store(), &options.entity_type).await.map_err(text)?,
+        let (Some(shape), Some(last)) = (progress.shape, progress.last.clone()) else {
+            return Ok(());
         };
-        progress.last = Some(last.clone());
+        let text = |it: StoreError| it.to_string();
         let room = self.partitions().spare_places().min(REQUESTS_BYTES_MAX / options.request.len());
         let others_have_clients = self.have_others_clients().await;
         let clients = self.partitions().log().clients();
         // The documents after `progress.after` that have been read.
-        let mut ahead = Vec::new();
+        let indexed = progress.candidates.iter().flat_map(|it| &it.ids);
+        let mut ahead = Vec::from_iter(indexed.map(|id| (id.clone(), None)));
+        let is_full_pass = progress.candidates.is_none();
         let (mut slice, mut page_length) = (Slice::new(commit_time), None);
         while slice.admit_window().await {
             self.check_shape(id, selection, shape)?;
+            if progress.candidates.as_ref().is_some_and(|it| it.ids.is_empty() && !it.are_last) {
+                break;
+            }
             let has_clients = others_have_clients || self.alarms().has_clients();
             let (pace, began) = (if has_clients { WITH_CLIENTS } else { ALONE }, Instant::now());
             let size = pace.limit(progress.window.min(room));
             let commands = pace.commands(size, slice.headroom());
             progress.window = size / 2;
-            if ahead.is_empty() {
+            if ahead.is_empty() && is_full_pass {
                 ahead = selection
                     .page(progress.after.as_ref(), &last, pace.page(size, page_length))
                     .await
@@ -196,7 +239,7 @@ impl Tasks {
             let (command_id, report) = (id.command_id(), progress.report.clone());
             let window = Window { selection, command_id, report, deadline };
             let read_ahead = async {
-                if ahead.is_empty() && !has_clients && slice.expects_next_window() {
+                if ahead.is_empty() && is_full_pass && !has_clients && slice.expects_next_window() {
                     // After an error, the next window reads again, and reports it.
                     ahead = selection.page(Some(&after), &last, size).await.unwrap_or_default();
                 }
@@ -205,13 +248,16 @@ impl Tasks {
             let (read, before) = (began.elapsed(), clients.commands());
             progress.report = join(read_ahead, window.run(candidates)).await.1?;
             (progress.after, progress.examined) = (Some(after), progress.examined + count as u64);
+            if let Some(candidates) = &mut progress.candidates {
+                candidates.ids.drain(..count);
+            }
             progress.window = pace.next(cutoff.unwrap_or(size), began.elapsed());
             let stats = WindowStats {
                 read,
                 run: began.elapsed() - read,
                 has_commands,
                 client_commands: clients.commands() - before,
-                ends_page: ahead.is_empty(),
+                ends_page: ahead.is_empty() && is_full_pass,
             };
             slice.pause(&pace, stats).await;
         }
@@ -236,7 +282,10 @@ impl Tasks {
         progress.is_complete = is_complete;
         if servers != progress.servers {
             let (last, shape) = (progress.last.take(), progress.shape);
-            *progress = Progress { servers, last, shape, ..Progress::default() };
+            // Only a full pass would count the commands that a shard has kept.
+            let is_new = |it: &Candidates| it.ids.is_empty() && progress.after.is_none();
+            let candidates = progress.candidates.clone().filter(is_new);
+            *progress = Progress { servers, last, shape, candidates, ..Progress::default() };
         }
         Ok(())
     }

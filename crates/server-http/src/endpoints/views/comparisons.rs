@@ -4,6 +4,7 @@ use crate::protocol::Problem;
 use quokka_views::collection::documents;
 use quokka_views::definition::value::{Kind, Value};
 use quokka_views::query::fields::{FieldError, Fields};
+use quokka_views::query::pattern::Pattern;
 use quokka_views::query::predicate::{Check, Predicate};
 use quokka_views::query::warning::{Cause, Warning};
 use quokka_views::rows::change::INDEXED_MAX;
@@ -13,6 +14,9 @@ use std::borrow::Cow;
 /// Limits on the comparisons and values of a query. Each costs the database time and memory.
 const TESTS_MAX: usize = 500;
 const VALUES_MAX: usize = 10_000;
+/// Limits on its patterns, which cost the server time and memory to compile.
+const PATTERNS_MAX: usize = 16;
+const PATTERN_BYTES_MAX: usize = 2000;
 /// A time with fewer milliseconds, before March 1973, was probably meant as a year or as seconds.
 const MILLISECONDS_MIN: i64 = 100_000_000_000;
 
@@ -69,11 +73,20 @@ pub(super) struct Comparisons {
     pub warnings: Vec<Warning>,
     tests: usize,
     values: usize,
+    patterns: usize,
+    pattern_bytes: usize,
 }
 
 impl Comparisons {
     pub(super) fn new(fields: Fields) -> Comparisons {
-        Comparisons { fields, warnings: Vec::new(), tests: 0, values: 0 }
+        Comparisons {
+            fields,
+            warnings: Vec::new(),
+            tests: 0,
+            values: 0,
+            patterns: 0,
+            pattern_bytes: 0,
+        }
     }
 
     /// The field equals one of the operands.
@@ -196,6 +209,42 @@ impl Comparisons {
         self.passes(subject, field, tests).map(Some)
     }
 
+    /// The field is a string in which a pattern occurs.
+    pub(super) fn matches(
+        &mut self,
+        subject: Subject<'_>,
+        text: &str,
+        options: &str,
+    ) -> Result<Predicate, Problem> {
+        let Subject { parameter, name, .. } = subject;
+        (self.patterns, self.pattern_bytes) = (self.patterns + 1, self.pattern_bytes + text.len());
+        at_most(parameter, self.patterns, PATTERNS_MAX, "patterns")?;
+        at_most(parameter, self.pattern_bytes, PATTERN_BYTES_MAX, "bytes of patterns")?;
+        let pattern = Pattern::new(text, options);
+        let pattern = pattern.map_err(|detail| Problem::invalid_query(parameter, detail))?;
+        let mut all = Vec::new();
+        // A range can use an index. In a time, it would not compare the text.
+        if let Some((start, is_all)) = pattern.prefix()
+            && self.find(subject, &[Operand::Text(start)])?.1 == Kind::String
+        {
+            all.extend(self.prefix(subject, start)?);
+            if is_all {
+                return Ok(Predicate::All(all));
+            }
+        }
+        let found = self.fields.find_in_state(name);
+        let found = found.and_then(|it| self.fields.check_comparable(it.0).map(|()| it));
+        let (field, kind) = found.map_err(|it| no_field(parameter, name, it))?;
+        let is_text = kind == Kind::Time && !self.fields.is_stored(field);
+        if !is_text && !matches!(kind, Kind::String | Kind::Json) {
+            let detail = format!("{name} is not a string, so no pattern can match it");
+            return Err(Problem::invalid_query(parameter, detail));
+        }
+        self.count(subject, 1, 0)?;
+        all.push(Predicate::Of(field, Check::Matches(pattern.into())));
+        Ok(Predicate::All(all))
+    }
+
     /// A check that needs the field as it is in the state.
     pub(super) fn in_state(
         &mut self,
@@ -210,8 +259,10 @@ impl Comparisons {
             }
             Check::Exists => Ok(!self.one_of(subject, &[Operand::NULL])?),
             _ => {
-                let detail =
-                    format!("{} is a column, which holds no arrays or objects", subject.name);
+                let detail = format!(
+                    "{} is a column, which has one type and holds no arrays or objects",
+                    subject.name
+                );
                 Err(Problem::invalid_query(subject.parameter, detail))
             }
         }

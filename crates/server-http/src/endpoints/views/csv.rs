@@ -38,6 +38,9 @@ pub(super) async fn export(context: Context<'_>, page: Page) -> HttpResult {
     if !page.facets.is_empty() {
         return Err(Problem::invalid_query("facets", "CSV has no facets: group with by instead"));
     }
+    if page.total.is_some() {
+        return Err(Problem::invalid_query("total", "CSV has no total: use count instead"));
+    }
     let turn = context.page_turn().await?;
     let left = page.limit.unwrap_or(usize::MAX);
     let mut export =
@@ -107,7 +110,7 @@ struct StateColumns {
 impl Export {
     /// Returns the lines of the next page, or `None` if no query slot became free in time.
     async fn next_page(&mut self, app: &App) -> Result<Option<String>, Problem> {
-        let Some(_slot) = app.views.query_slot(self.page.select.reads()).await else {
+        let Some(_slot) = app.views.query_slot(self.page.reads()).await else {
             return Ok(None);
         };
         let views = self.warnings.is_none().then_some(&app.views);

@@ -40,7 +40,7 @@ pub(super) async fn view_for_document(
 ) -> Result<Arc<LiveView>, Problem> {
     let view = find_view(app, access, name).await?;
     let [min, wait] = request::parameters(query, ["min", "wait"])?;
-    Wait::new(min.map(|token| token.into_owned()), wait.as_deref())?.finish(app, access, view).await
+    Wait::new(min.map(|list| list.into_owned()), wait.as_deref())?.finish(app, access, view).await
 }
 
 /// The row, if it exists and the caller may see it.

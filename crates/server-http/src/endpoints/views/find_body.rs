@@ -1,19 +1,21 @@
 //! The body of `POST /v1/find`. Its fields are the parameters of a query string, with `where` in
-//! place of the filters, and with `fields` and `facets`.
+//! place of the filters, and with `fields`, `facets`, `offset` and `total`.
 
 use super::comparisons::{at_most, no_field};
 use super::query_syntax::{Facet, Parameters, grouping_column, read_zone};
 use super::where_syntax::read_filter;
-use crate::protocol::Problem;
+use crate::protocol::{Problem, request};
 use quokka_core::Json;
-use quokka_views::collection::documents;
+use quokka_views::collection::documents::{self, IN_STATE};
 use quokka_views::collection::paths::{elements, members};
 use quokka_views::definition::KEY;
-use quokka_views::query::fields::{FieldError, Fields};
+use quokka_views::query::fields::{FieldError, Fields, SCORE};
 
 const PARAMETERS: [&str; 12] =
     ["q", "order", "limit", "cursor", "min", "wait", "by", "zone", "count", "sum", "avg", "max"];
-const OTHERS: [&str; 5] = ["type", "view", "where", "fields", "facets"];
+const OTHERS: [&str; 7] = ["type", "view", "where", "fields", "facets", "offset", "total"];
+/// The most results that are skipped. The database reads each of them.
+const OFFSET_MAX: usize = 10_000;
 /// The most facets, each of which is a query of its own, and the most fields to return.
 const FACETS_MAX: usize = 8;
 const FIELDS_MAX: usize = 100;
@@ -83,7 +85,9 @@ pub(super) fn read(fields: Fields, body: &Json) -> Result<Parameters, Problem> {
             "where" => {
                 found.selection.predicates.push(read_filter(&mut found.comparisons, json, None)?)
             }
-            "fields" => found.projection = Some(projection(found.fields(), names(&name, json)?)?),
+            "fields" => found.projection = projection(found.fields(), names(&name, json)?)?,
+            "offset" => found.offset = read_offset(json)?,
+            "total" => found.shows_total = request::flag("total", Some(scalar(json)))?,
             "facets" => facets = names(&name, json)?,
             name => pairs.extend(texts(name, json)?.into_iter().map(|it| (name.to_owned(), it))),
         }
@@ -104,21 +108,68 @@ pub(super) fn read(fields: Fields, body: &Json) -> Result<Parameters, Problem> {
     if found.projection.is_some() && found.selection.groups.is_some() {
         return Err(Problem::invalid_query("fields", "groups have no fields: name them in by"));
     }
+    if found.shows_total && found.selection.groups.is_some() {
+        let detail = "total counts documents or rows, so a query for groups cannot have it";
+        return Err(Problem::invalid_query("total", detail));
+    }
     Ok(found)
 }
 
-/// Checks that the fields can exist.
-fn projection(fields: &Fields, names: Vec<String>) -> Result<Vec<String>, Problem> {
+/// The text of a number or a boolean, which may be written like any parameter: `["20"]`.
+fn scalar(json: &str) -> &str {
+    json.trim_matches(['[', '"', ']'])
+}
+
+fn read_offset(json: &str) -> Result<usize, Problem> {
+    scalar(json).parse().ok().filter(|offset| *offset <= OFFSET_MAX).ok_or_else(|| {
+        let detail = format!(
+            "offset must be a whole number from 0 to {OFFSET_MAX}: to go further, use cursor"
+        );
+        Problem::invalid_query("offset", detail)
+    })
+}
+
+/// Checks that the fields can exist. Returns `None` for all fields.
+fn projection(fields: &Fields, names: Vec<String>) -> Result<Option<Vec<String>>, Problem> {
+    if names.iter().all(String::is_empty) {
+        return Ok(None);
+    }
     at_most("fields", names.len(), FIELDS_MAX, "fields")?;
     for name in &names {
         let checked: Result<(), FieldError> = match fields.is_type() {
+            true if fields.declares(name) => fields.check_in_state(name),
+            true if name == documents::STATE => {
+                Err("for the whole state, omit fields".to_owned().into())
+            }
             // Every result has the metadata.
-            true if documents::is_metadata(name) && !fields.declares(name) => Ok(()),
-            true => fields.check_in_state(name),
+            true if documents::is_metadata(name) => Ok(()),
+            true => check_plain(name).and_then(|()| fields.check_in_state(name)),
             false if name == KEY || fields.definition.column(name).is_some() => Ok(()),
             false => Err(fields.definition.no_column(name).into()),
         };
         checked.map_err(|error| no_field("fields", name, error))?;
     }
-    Ok(names)
+    Ok(Some(names))
+}
+
+/// Fails if a path has the syntax of other systems, which would silently select nothing.
+fn check_plain(name: &str) -> Result<(), FieldError> {
+    let is_wildcard = |step| ["*", "$", SCORE].contains(&step);
+    let reason = match name {
+        _ if name.starts_with(IN_STATE) => return Ok(()),
+        _ if name.starts_with(['-', '!']) => "fields cannot exclude a field, so list the others",
+        _ if name.starts_with([' ', '+']) => "a path has no sign or space before it",
+        _ if name.contains('[') || documents::steps(name).any(is_wildcard) => {
+            "a path has only keys, and applies to all elements of an array, as in lines.sku"
+        }
+        _ => return Ok(()),
+    };
+    Err(format!("{name:?} cannot be selected: {reason}. If that is its name, write $.{name}")
+        .into())
+}
+
+/// The problem with a path in which a number has turned out to be a position in an array.
+pub(super) fn has_position(name: &str) -> Problem {
+    let detail = format!("{name} cannot be selected: omit the position, to get all elements");
+    Problem::invalid_query("fields", detail)
 }

@@ -147,7 +147,13 @@ impl LiveQuery {
                 let facets =
                     Vec::from_iter(it.facets.iter().map(|it| (&it.name, it.fields.paths())));
                 let shown = (it.shows_count, &it.projection, facets, &it.comparisons.warnings);
-                (&it.selection, it.fields().paths(), it.limit, &it.cursor, shown)
+                (
+                    &it.selection,
+                    it.fields().paths(),
+                    (it.limit, it.offset, it.shows_total),
+                    &it.cursor,
+                    shown,
+                )
             });
             // Tests identify a column by its index, and a dropped view's generations are reused.
             let columns = &view.definition.columns;

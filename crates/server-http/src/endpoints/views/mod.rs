@@ -5,6 +5,7 @@ mod csv;
 mod cursor;
 mod document;
 mod find_body;
+mod job_indexes;
 mod live_query;
 mod page;
 mod query_syntax;
@@ -16,6 +17,7 @@ mod wait;
 mod watch;
 mod where_syntax;
 
+pub use job_indexes::JobIndexes;
 pub use page::page_of;
 pub(crate) use read::{find, read_type, read_view};
 pub(crate) use wait::find_view;

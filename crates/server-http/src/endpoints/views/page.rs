@@ -16,7 +16,7 @@ use quokka_views::definition::value::Value;
 use quokka_views::offload::offload;
 use quokka_views::query::fields::Fields;
 use quokka_views::query::scan::{self, Budget, ScanPage};
-use quokka_views::query::select::{Select, Selection};
+use quokka_views::query::select::{Select, Selection, Start};
 use quokka_views::query::warning::Warning;
 use quokka_views::rows::merge::Document;
 use quokka_views::sink::query::{Group, GroupField, GroupOrdering, GroupQuery};
@@ -25,6 +25,8 @@ use std::sync::Arc;
 
 /// The most values of a facet.
 const FACET_VALUES_MAX: usize = 100;
+/// Skipping up to this many results costs about as much as reading a page.
+const SHORT_OFFSET_MAX: usize = 1000;
 
 /// A query as the caller has sent it.
 #[derive(Clone)]
@@ -123,10 +125,10 @@ pub(super) async fn prepare(
 ) -> Result<(Arc<LiveView>, Parameters), Problem> {
     let before = find_view(app, access, name).await?;
     let mut parameters = parse(app, &before, query).await?;
-    let wait = Wait::new(parameters.token.clone(), parameters.wait.as_deref())?;
-    let has_token = wait.token.is_some();
+    let has_min = !parameters.min.is_empty();
+    let wait = Wait::new(has_min.then(|| parameters.min.join(",")), parameters.wait.as_deref())?;
     let view = wait.finish(app, access, before.clone()).await?;
-    if has_token {
+    if has_min {
         view.sink.refresh().await.map_err(Problem::sink)?;
     }
     if view.definition != before.definition {
@@ -142,6 +144,10 @@ pub(super) struct Page {
     pub shows_count: bool,
     pub limit: Option<usize>,
     cursor: Option<String>,
+    /// How many results the first page skips.
+    offset: usize,
+    /// Counts all matches.
+    pub total: Option<Select>,
     /// The fields to return, or `None` for all.
     projection: Option<Vec<String>>,
     pub facets: Vec<(String, Select)>,
@@ -156,6 +162,7 @@ pub(super) struct Outcome {
     pub results: Results,
     /// The values of each facet.
     facets: Vec<Vec<Group>>,
+    total: Option<u64>,
     pub warnings: Vec<Warning>,
 }
 
@@ -196,6 +203,13 @@ impl Results {
         }
     }
 
+    fn is_last(&self) -> bool {
+        match self {
+            Results::Rows(found) => found.next.is_none(),
+            Results::Groups(found) => found.next.is_none(),
+        }
+    }
+
     /// Takes the position of the next page.
     pub(super) fn take_next(&mut self) -> Option<Vec<Value>> {
         match self {
@@ -216,7 +230,7 @@ impl Page {
         parameters: Parameters,
     ) -> Result<Page, Problem> {
         let Parameters { comparisons, mut selection, shows_count, limit, cursor, .. } = parameters;
-        let Parameters { projection, facets, token, .. } = parameters;
+        let Parameters { projection, facets, min, offset, shows_total, .. } = parameters;
         let name = view.name.as_str();
         let invalid = |detail: String| naming(Problem::new(Code::InvalidQuery, detail), name);
         let own = RowFilter::of(access, name, &view.definition)?;
@@ -231,23 +245,32 @@ impl Page {
             Some(own) => own.restrict(&mut selection.visible, &view.sink)?,
             None => view.sink.clone(),
         };
+        let count = |fields, groups| {
+            let counted =
+                Selection { groups: Some(groups), order: Vec::new(), ..selection.clone() };
+            Select::new(fields, sink.clone(), counted)
+        };
         let facet = |Facet { name, fields, column }| {
             let most = GroupOrdering { field: GroupField::Count, is_descending: true };
             let order = [vec![most], GroupOrdering::by_columns(1)].concat();
-            let groups = Some(GroupQuery { by: vec![column], order, ..GroupQuery::default() });
-            let counted = Selection { groups, order: Vec::new(), ..selection.clone() };
-            let select = Select::new(fields, sink.clone(), counted);
+            let select =
+                count(fields, GroupQuery { by: vec![column], order, ..GroupQuery::default() });
             Ok((name.clone(), select.map_err(|it| invalid(format!("the facet {name}: {it}")))?))
         };
         let facets = facets.into_iter().map(facet).collect::<Result<_, Problem>>()?;
-        let select = Select::new(comparisons.fields, sink, selection).map_err(invalid)?;
-        let (warnings, needs_fresh_warnings) = (comparisons.warnings, token.is_some());
+        let total = shows_total.then(|| count(comparisons.fields.clone(), GroupQuery::default()));
+        let select = Select::new(comparisons.fields, sink.clone(), selection.clone());
+        let (select, total) = (select.map_err(invalid)?, total.transpose().map_err(invalid)?);
+        let (warnings, needs_fresh_warnings) = (comparisons.warnings, !min.is_empty());
         Ok(Page {
             view,
             select,
             shows_count,
             limit,
+            // A cursor is already beyond the skipped results.
+            offset: if cursor.is_some() { 0 } else { offset },
             cursor,
+            total,
             projection,
             facets,
             warnings,
@@ -255,14 +278,17 @@ impl Page {
         })
     }
 
-    /// Its query, and those of its facets.
+    /// Its query, and those of its total and its facets.
     pub(super) fn selects(&self) -> impl Iterator<Item = &Select> {
-        [&self.select].into_iter().chain(self.facets.iter().map(|(_, select)| select))
+        let facets = self.facets.iter().map(|(_, select)| select);
+        [&self.select].into_iter().chain(&self.total).chain(facets)
     }
 
     /// How much it may read.
     pub(super) fn reads(&self) -> Reads {
-        if self.facets.is_empty() { self.select.reads() } else { Reads::Many }
+        let is_short = self.facets.is_empty() && self.offset <= SHORT_OFFSET_MAX;
+        let is_page = is_short && self.selects().all(|it| it.reads() == Reads::Page);
+        if is_page { Reads::Page } else { Reads::Many }
     }
 
     /// Whether the result has this column of a hand-written view.
@@ -283,29 +309,46 @@ impl Page {
     }
 
     /// Runs the query. On a server, the caller must hold a query slot or the turn of live queries.
-    pub(super) async fn find(
+    async fn find(
         &self,
         after: Option<Vec<Value>>,
         limit: usize,
         budget: &Budget,
     ) -> Result<Results, Problem> {
+        let start = match after {
+            None if self.offset > 0 => Start::Offset(self.offset),
+            after => Start::After(after),
+        };
         if self.select.grouping().is_some() {
-            let found = self.select.groups(after, limit, budget).await;
+            let found = self.select.groups(start, limit, budget).await;
             return found.map(Results::Groups).map_err(Problem::sink);
         }
-        let mut found = self.select.rows(after, limit, budget).await.map_err(Problem::sink)?;
+        let mut found = self.select.rows(start, limit, budget).await.map_err(Problem::sink)?;
         let state = self.view.definition.column(documents::STATE);
         let state = state.filter(|_| self.select.fields().is_type());
         if let (Some(names), Some((at, _))) = (&self.projection, state) {
             let paths = Paths::new(names.iter().map(|name| documents::steps(name)));
             let project = |row: &mut Document| {
                 if let Value::Json(state) = &mut row.values[at] {
-                    *state = paths.project(state);
+                    *state = paths.project(state)?;
                 }
+                Ok(())
             };
-            offload(found.weight(), || found.items.iter_mut().for_each(project)).await;
+            let projected =
+                offload(found.weight(), || found.items.iter_mut().try_for_each(project));
+            projected.await.map_err(|at: usize| find_body::has_position(&names[at]))?;
         }
         Ok(Results::Rows(found))
+    }
+
+    /// Counts all matches, if the query has `total`. `known` is their number, if the page shows it.
+    async fn count(&self, known: Option<usize>, budget: &Budget) -> Result<Option<u64>, Problem> {
+        let Some(select) = &self.total else { return Ok(None) };
+        if let Some(count) = known {
+            return Ok(Some(count as u64));
+        }
+        let found = select.groups(Start::After(None), 1, budget).await.map_err(Problem::sink)?;
+        Ok(Some(found.items.first().map_or(0, |group| group.count)))
     }
 
     /// Runs the query and returns the response as JSON.
@@ -326,7 +369,7 @@ impl Page {
         self.complete((self.start(log)?, limit), budget, views).await
     }
 
-    /// Like [`Page::find`], with the facets and the warnings. Without `views`, it has only those of
+    /// Like [`Page::find`], with the total, the facets and the warnings. Without `views`, it has only those of
     /// the rows that it reads.
     pub(super) async fn complete(
         &self,
@@ -339,13 +382,17 @@ impl Page {
             let selects = Vec::from_iter(self.selects());
             views.warnings(&self.view, &selects, self.needs_fresh_warnings).await
         };
+        let is_first = after.is_none();
         let (results, warnings) = tokio::join!(self.find(after, limit, budget), of_view);
         let (mut results, mut warnings) = (results?, warnings.map_err(Problem::sink)?);
         warnings.extend(self.warnings.iter().cloned().chain(results.take_warnings()));
+        // An empty page may be anywhere beyond the end.
+        let has_end = is_first && results.is_last() && (results.len() > 0 || self.offset == 0);
+        let total = self.count(has_end.then(|| self.offset + results.len()), budget).await?;
         let (mut facets, mut bytes) = (Vec::new(), 0);
         for (name, select) in &self.facets {
             // One more, for the rows without a value.
-            let found = select.groups(None, FACET_VALUES_MAX + 1, budget).await;
+            let found = select.groups(Start::After(None), FACET_VALUES_MAX + 1, budget).await;
             let found = found.map_err(Problem::sink)?;
             bytes += found.weight();
             if bytes > scan::RESULT_BYTES_MAX {
@@ -359,13 +406,13 @@ impl Page {
         }
         warnings.sort_by(|one, other| (&one.field, one.code).cmp(&(&other.field, other.code)));
         warnings.dedup_by(|one, other| (&one.field, one.code) == (&other.field, other.code));
-        Ok(Outcome { results, facets, warnings })
+        Ok(Outcome { results, facets, total, warnings })
     }
 
     /// Returns the response as JSON.
     pub(super) async fn render(&self, log: &LogIdentity, outcome: Outcome) -> String {
         offload(outcome.weight(), || {
-            let Outcome { mut results, facets, warnings } = outcome;
+            let Outcome { mut results, facets, total, warnings } = outcome;
             let next = results.take_next().map(|position| cursor(log, self.signature(), position));
             let mut out = match results {
                 Results::Rows(found) => render::rows(&self.view, |it| self.shows(it), found, next),
@@ -374,7 +421,7 @@ impl Page {
                 }
             };
             let names = self.facets.iter().map(|(name, _)| name.as_str());
-            render::add_details(&mut out, names.zip(facets).collect(), &warnings);
+            render::add_details(&mut out, total, names.zip(facets).collect(), &warnings);
             out
         })
         .await

@@ -1,11 +1,10 @@
 //! Routes a read of a view or a type, by its parameters and its `Accept` header.
 
 use super::page::{self, Page, QueryText, how_to_query};
-use super::query_syntax::TOKEN;
 use super::wait::unknown_view;
 use super::{csv, document, subscribe};
 use crate::context::Context;
-use crate::endpoints::{documents, listing, unique};
+use crate::endpoints::{documents, listing, min_token, unique};
 use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, body, request, uncached};
 use hyper::Method;
 use hyper::http::request::Parts;
@@ -50,7 +49,9 @@ pub(crate) async fn read_type(context: Context<'_>, name: &str) -> HttpResult {
     let (view, media) = (view_of(name), preferred(parts));
     let unlisted = pairs.iter().find(|(name, _)| !listing::PARAMETERS.contains(&name.as_str()));
     let is_minimum = |(name, value): &(String, String)| {
-        name == "min" && value != "any" && !value.starts_with(TOKEN)
+        name == "min"
+            && value != "any"
+            && !value.split(',').next().is_some_and(min_token::is_position)
     };
     let is_query = unlisted.is_some() || media != Media::Json || pairs.iter().any(is_minimum);
     if is_query && app.views.has_code(view.as_str()) {

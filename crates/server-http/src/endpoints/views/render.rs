@@ -109,9 +109,15 @@ fn page<T>(
     out
 }
 
-/// Adds the facets and the warnings to a page, if there are any.
-pub(super) fn add_details(out: &mut String, facets: Vec<(&str, Vec<Group>)>, warnings: &[Warning]) {
+/// Adds the total, the facets and the warnings to a page, if there are any.
+pub(super) fn add_details(
+    out: &mut String,
+    total: Option<u64>,
+    facets: Vec<(&str, Vec<Group>)>,
+    warnings: &[Warning],
+) {
     out.pop();
+    out.extend(total.map(|total| format!(",\"total\":{total}")));
     for (number, (name, groups)) in facets.iter().enumerate() {
         out.push_str(if number > 0 { "," } else { ",\"facets\":{" });
         write_string(out, name);

@@ -1,6 +1,6 @@
-//! Looks up a view, and waits until it has caught up with a token.
+//! Looks up a view, and waits until it has caught up with `min`.
 
-use crate::endpoints::min_token;
+use crate::endpoints::min_token::Min;
 use crate::protocol::{Code, Problem, request};
 use crate::state::App;
 use quokka_core::feed_token::Cut;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The default time that a read waits for a view to catch up with a token.
+/// The default time that a read waits for a view to catch up with `min`.
 const WAIT: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The maximum value of `wait`.
@@ -50,21 +50,21 @@ pub(super) fn naming(problem: Problem, view: &str) -> Problem {
     }
 }
 
-/// The token that a read waits for, and its timeout.
+/// The `min` that a read waits for, and its timeout.
 #[derive(Debug, PartialEq)]
 pub(super) struct Wait {
-    pub(super) token: Option<String>,
+    pub(super) min: Option<String>,
     pub(super) time: Duration,
 }
 
 impl Wait {
-    pub(super) fn new(token: Option<String>, time: Option<&str>) -> Result<Wait, Problem> {
+    pub(super) fn new(min: Option<String>, time: Option<&str>) -> Result<Wait, Problem> {
         let time = time.map_or(Some(WAIT), |it| request::duration(it, WAIT_MAX));
         let form = "wait must be a duration from 0s to 1m, such as 2s";
-        Ok(Wait { token, time: time.ok_or_else(|| Problem::invalid_query("wait", form))? })
+        Ok(Wait { min, time: time.ok_or_else(|| Problem::invalid_query("wait", form))? })
     }
 
-    /// Waits until the view has caught up with the token, and returns its live generation.
+    /// Waits until the view has caught up with `min`, and returns its live generation.
     pub(super) async fn finish(
         self,
         app: &App,
@@ -84,16 +84,21 @@ impl Wait {
         {
             return Err(behind("the documents are still being indexed; retry later".into()));
         }
-        let Some(token) = self.token else { return Ok(view) };
-        let cut = min_token::read(app.partitions.log(), &token)?;
-        let heads = match &cut {
-            Cut::Answer(root) => {
-                app.views.committed_with(&view, root, until).await.map_err(Problem::store)?
-            }
-            Cut::Entity(_) | Cut::Types(_) => Vec::new(),
+        let Some(min) = self.min else { return Ok(view) };
+        let min = Min::read(app.partitions.log(), &min)?;
+        let roots = min.cuts.iter().filter_map(|cut| match cut {
+            Cut::Answer(root) => Some(root),
+            Cut::Entity(_) | Cut::Types(_) => None,
+        });
+        let heads = match (min.is_now, &Vec::from_iter(roots)[..]) {
+            (false, []) => Ok(Vec::new()),
+            (false, [root]) => app.views.committed_with(&view, root, until).await,
+            // One read of the heads costs less than looking up the event of each token.
+            _ => app.views.heads_of(&view, until).await,
         };
-        let mut positions = min_token::positions(app.partitions.log(), cut);
-        positions.extend(heads.into_iter().map(|head| (head.partition, head.event_id)));
+        let mut positions = min.positions(app.partitions.log());
+        let heads = heads.map_err(Problem::store)?.into_iter();
+        positions.extend(heads.map(|head| (head.partition, head.event_id)));
         let waited = app.views.wait(&view.name, &positions, until).await;
         match waited {
             Ok(Some(view)) => Ok(view),
@@ -103,11 +108,11 @@ impl Wait {
                 if type_of(name)
                     .is_some_and(|it| access.reach(Right::Read(it)) != Reach::Everything) =>
             {
-                Err(behind("the view is behind the token; retry, or wait longer".into()))
+                Err(behind("the view is behind min; retry, or wait longer".into()))
             }
             Err(Behind { events }) => {
                 let detail =
-                    format!("the view is {events} events behind the token; retry, or wait longer");
+                    format!("the view is {events} events behind min; retry, or wait longer");
                 Err(behind(detail).with_number("lag_events", events))
             }
         }

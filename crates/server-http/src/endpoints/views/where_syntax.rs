@@ -10,13 +10,14 @@ use quokka_views::collection::documents::IN_STATE;
 use quokka_views::collection::paths::{elements, members};
 use quokka_views::definition::value::Value;
 use quokka_views::query::fields::Fields;
+use quokka_views::query::json_types::JsonTypes;
 use quokka_views::query::predicate::{Check, Predicate};
 use quokka_views::query::scan::single;
 use quokka_views::sink::query::Test;
 
 const PARAMETER: &str = "where";
-const OPERATORS: &str = "$eq, $ne, $gt, $gte, $lt, $lte, $in, $nin, $exists, $all, $size, \
-    $elemMatch and $not for a field, and $and, $or and $nor for lists of filters";
+const OPERATORS: &str = "$eq, $ne, $gt, $gte, $lt, $lte, $in, $nin, $exists, $type, $regex, \
+    $all, $size, $elemMatch and $not for a field, and $and, $or and $nor for lists of filters";
 const LOGICAL: [&str; 3] = ["$and", "$or", "$nor"];
 /// The most characters of a name that an error repeats.
 const SHOWN_MAX: usize = 100;
@@ -106,7 +107,19 @@ fn read_operators(
     subject: Subject<'_>,
     json: &str,
 ) -> Result<Predicate, Problem> {
-    let each = members(json).map(|(key, value)| read_operator(all, subject, &key, value));
+    let operand_of = |name| members(json).find(|(key, _)| key == name).map(|(_, value)| value);
+    let string = |name, json| {
+        serde_json::from_str::<String>(json).map_err(|_| invalid(format!("{name} needs a string")))
+    };
+    let has_regex = operand_of("$regex").is_some();
+    let operators = members(json).filter(|(key, _)| key != "$options" || !has_regex);
+    let each = operators.map(|(key, value)| match &*key {
+        "$regex" => {
+            let options = string("$options", operand_of("$options").unwrap_or(r#""""#))?;
+            all.matches(subject, &string("$regex", value)?, &options)
+        }
+        key => read_operator(all, subject, key, value),
+    });
     Ok(Predicate::All(each.collect::<Result<_, _>>()?))
 }
 
@@ -139,6 +152,10 @@ fn read_operator(
         ("$exists", "true" | "1") => all.in_state(subject, Check::Exists),
         ("$exists", "false" | "0") => Ok(!all.in_state(subject, Check::Exists)?),
         ("$exists", _) => Err(invalid("$exists needs true or false".into())),
+        ("$type", _) => {
+            all.in_state(subject, Check::Type(JsonTypes::parse(json).map_err(invalid)?))
+        }
+        ("$options", _) => Err(invalid("$options needs $regex".into())),
         ("$size", _) => match json.parse() {
             Ok(size) => all.in_state(subject, Check::Size(size)),
             Err(_) => Err(invalid("$size needs an integer that is not negative".into())),

@@ -63,18 +63,31 @@ pub struct Progress {
     pub observed: Vec<u8>,
     /// See `observed`.
     pub warnings: Vec<JobWarning>,
+    /// What it has taken from an index and not passed yet, or `None` once it passes over all ids.
+    /// It has sent no command beyond them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub candidates: Option<Candidates>,
+}
+
+/// The next documents that may match the filter of a job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Candidates {
+    /// In ascending order.
+    pub ids: Vec<EntityId>,
+    /// Whether no others follow.
+    pub are_last: bool,
 }
 
 impl Job {
     /// A job that has done nothing yet.
     pub fn new(id: JobId, options: Json, started_at: i64) -> Job {
-        let progress = Progress::default();
+        let progress = Progress { candidates: Some(Candidates::default()), ..Progress::default() };
         Job { id, options, progress, revision: 0, is_cancelled: false, started_at, ended_at: None }
     }
 
     /// Ends the job. That of an entity has no retry, and so no more use for its filter and request.
     pub fn end(&mut self, now: i64) {
-        self.ended_at = Some(now);
+        (self.ended_at, self.progress.candidates) = (Some(now), None);
         if let (Some(_), Ok(options)) = (self.id.owner(), JobOptions::parse(&self.options)) {
             self.options = options.summary();
         }
@@ -198,7 +211,8 @@ pub async fn cancel(store: &dyn SqlStore, id: &JobId) -> Result<(), StoreError> 
     change(store, id, "UPDATE quokka_jobs SET is_cancelled = 1 WHERE ended_at IS NULL").await
 }
 
-/// Makes a job that has ended, or is about to, begin at the first id again.
+/// Makes a job that has ended, or is about to, begin at the first id again. It then passes over all
+/// ids, to count the documents that no longer match.
 pub async fn reopen(store: &dyn SqlStore, job: &Job) -> Result<(), StoreError> {
     let progress = serde_json::json!({"shape": job.progress.shape});
     let update = format!(

@@ -4,12 +4,13 @@ use super::compare::{Comparable, Comparison, is_same};
 use super::virtual_columns::{Computed, VirtualColumns};
 use crate::collection::paths::{Located, elements};
 use crate::definition::value::Kind;
+use crate::query::pattern::Pattern;
 use crate::query::predicate::{Check, Predicate};
 use crate::rows::merge::Document;
 use crate::sink::query::Field;
 use std::cell::Cell;
 
-/// The most bytes of arrays that are examined for one row, counting each comparison.
+/// The most bytes of arrays and searched strings that are examined for one row, counting each comparison.
 pub(super) const WORK_MAX: usize = 16 << 20;
 /// The work for one part of a condition on one element of an array, as a number of bytes.
 const ELEMENT_STEP_BYTES: usize = 4;
@@ -22,7 +23,7 @@ pub(super) struct Candidate<'c> {
     pub row: &'c Document,
     pub columns: &'c VirtualColumns<'c>,
     pub computed: &'c Computed<'c>,
-    /// How many bytes of arrays were examined. The result is arbitrary beyond [`WORK_MAX`].
+    /// How many such bytes were examined. The result is arbitrary beyond [`WORK_MAX`].
     pub work: Cell<usize>,
 }
 
@@ -71,6 +72,8 @@ impl Condition {
         let check = match check {
             Check::Passes(tests) => Check::Passes(tests.iter().map(Comparison::new).collect()),
             Check::Equals(json) => Check::Equals(json.clone()),
+            Check::Matches(pattern) => Check::Matches(pattern.clone()),
+            Check::Type(types) => Check::Type(*types),
             Check::Exists => Check::Exists,
             Check::Size(size) => Check::Size(*size),
             Check::Element { of_objects, predicate } => Check::Element {
@@ -116,14 +119,21 @@ impl Candidate<'_> {
         let Candidate { row, columns, computed, work } = self;
         let at = columns.fields.virtual_position(field);
         let is_single = within.is_none() && at.is_none_or(|at| !computed.located[at].is_array());
-        if let (Check::Passes(comparisons), true) = (check, is_single) {
-            let value = match field {
-                Field::Key => Comparable::Text(&row.key),
-                _ => Comparable::of(columns.value_of(field, row, &computed.values)),
-            };
-            return comparisons.iter().all(|comparison| comparison.holds(&value));
-        }
-        let Some(at) = at else { return false };
+        let value = || match field {
+            Field::Key => Comparable::Text(&row.key),
+            _ => Comparable::of(columns.value_of(field, row, &computed.values)),
+        };
+        let at = match (check, at) {
+            (Check::Passes(comparisons), _) if is_single => {
+                let value = value();
+                return comparisons.iter().all(|comparison| comparison.holds(&value));
+            }
+            (_, Some(at)) => at,
+            (Check::Matches(pattern), None) => {
+                return matches!(value(), Comparable::Text(text) if self.search(pattern, text));
+            }
+            (_, None) => return false,
+        };
         let steps = &columns.steps[at];
         let located = match within {
             Some((element, depth)) => Located::At(element, steps.len() - depth),
@@ -137,6 +147,12 @@ impl Candidate<'_> {
         let kind = columns.fields.paths()[at].kind;
         let passes = |found| self.value_passes(found, check, (kind, steps.len()), is_element);
         work.get() <= WORK_MAX && located.reach(steps).into_iter().any(passes)
+    }
+
+    fn search(&self, pattern: &Pattern, text: &str) -> bool {
+        let work = (text.len() + 1).saturating_mul(pattern.work_per_byte());
+        self.work.set(self.work.get().saturating_add(work).min(2 * WORK_MAX));
+        self.work.get() <= WORK_MAX && pattern.is_match(text)
     }
 
     fn value_passes(
@@ -156,6 +172,10 @@ impl Candidate<'_> {
                 })
             }
             Check::Equals(expected) => values.any(|value| is_same(value, expected)),
+            Check::Matches(pattern) => values.filter(|it| it.starts_with('"')).any(|it| {
+                serde_json::from_str(it).is_ok_and(|text: String| self.search(pattern, &text))
+            }),
+            Check::Type(types) => found.is_some() && values.any(|value| types.contains(value)),
             Check::Exists => found.is_some(),
             Check::Size(size) => json.starts_with('[') && elements(json).count() == *size,
             Check::Element { of_objects, predicate } => elements(json).any(|element| {

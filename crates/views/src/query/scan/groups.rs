@@ -2,9 +2,9 @@
 //!
 //! A row with an array belongs to the group of each distinct element.
 
+use super::combinations::{Combinations, Path};
 use super::compare::{self, Number, SortKey};
-use super::virtual_columns::read;
-use crate::collection::paths::elements;
+use crate::collection::documents;
 use crate::definition::sums::FloatSum;
 use crate::definition::value::Value;
 use crate::query::fields::Fields;
@@ -12,7 +12,7 @@ use crate::rows::merge::Document;
 use crate::sink::SinkError;
 use crate::sink::query::{Aggregate, Field, Group, GroupQuery};
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The approximate size in bytes of a group, and of each of its values, excluding strings.
 const OVERHEAD: usize = 64;
@@ -25,10 +25,18 @@ const LONG_BYTES: usize = 1024;
 pub(super) struct Totals<'q> {
     query: &'q GroupQuery,
     fields: &'q Fields,
-    /// The number of rows and the aggregates of each group.
-    groups: BTreeMap<SortKey, (u64, Vec<Total>)>,
+    groups: BTreeMap<SortKey, Sums>,
+    rows: u64,
     bytes: usize,
     repeats: usize,
+}
+
+/// The number of rows and the aggregates of one group.
+struct Sums {
+    count: u64,
+    /// The number of the row that was added last.
+    last_row: u64,
+    totals: Vec<Total>,
 }
 
 enum Total {
@@ -40,7 +48,8 @@ enum Total {
 
 impl<'q> Totals<'q> {
     pub(super) fn new(fields: &'q Fields, query: &'q GroupQuery) -> Totals<'q> {
-        let mut totals = Totals { query, fields, groups: BTreeMap::new(), bytes: 0, repeats: 0 };
+        let mut totals =
+            Totals { query, fields, groups: BTreeMap::new(), rows: 0, bytes: 0, repeats: 0 };
         if query.by.is_empty() {
             // This group exists even without rows.
             totals.group(Vec::new());
@@ -53,60 +62,63 @@ impl<'q> Totals<'q> {
         self.bytes
     }
 
-    fn group(&mut self, by: Vec<Value>) -> &mut (u64, Vec<Total>) {
+    fn group(&mut self, by: Vec<Value>) -> &mut Sums {
         let (aggregates, bytes) = (&self.query.figures, &mut self.bytes);
         let weight = by.iter().map(compare::weight).sum::<usize>();
         let weight = weight + OVERHEAD * (1 + by.len() + aggregates.len());
         self.groups.entry(SortKey::at(by, std::iter::repeat(false))).or_insert_with(|| {
             *bytes += weight;
-            (0, aggregates.iter().map(|(aggregate, _)| Total::new(*aggregate)).collect())
+            let totals = aggregates.iter().map(|(aggregate, _)| Total::new(*aggregate)).collect();
+            Sums { count: 0, last_row: 0, totals }
         })
     }
 
     /// Adds a row to its groups. Returns false, and may have skipped some, if they reach a limit.
     pub(super) fn add(&mut self, row: &Document, bytes_max: usize) -> bool {
-        let query = self.query;
-        let choices = Vec::from_iter(query.by.iter().map(|by| self.values_of(*by, row)));
-        let count = choices.iter().fold(1, |count, values| values.len().saturating_mul(count));
-        self.repeats = self.repeats.saturating_add(count - 1);
-        for mut number in 0..count {
-            let choose = |values: &Vec<Value>| {
-                let value = values[number % values.len()].clone();
-                number /= values.len();
-                value
-            };
-            let by = Vec::from_iter(choices.iter().map(choose));
-            if count > 1 {
-                self.repeats += by.iter().map(compare::weight).sum::<usize>() / LONG_BYTES;
+        let (fields, query) = (self.fields, self.query);
+        self.rows += 1;
+        let (mut by, mut arrays) = (Vec::new(), Vec::new());
+        for (slot, column) in query.by.iter().enumerate() {
+            let field = Field::Column(*column);
+            by.push(match &row.values[*column] {
+                Value::Json(json) if json.starts_with('[') => {
+                    let steps = Vec::from_iter(documents::steps(fields.name(field)));
+                    arrays.push((slot, fields.kind(field), steps));
+                    Value::Null
+                }
+                value => value.clone(),
+            });
+        }
+        let state = fields.definition.column(documents::STATE).map(|(at, _)| &row.values[at]);
+        let Some(Value::Json(state)) = state.filter(|_| !arrays.is_empty()) else {
+            return self.add_to(by, row, bytes_max);
+        };
+        let paths =
+            arrays.iter().map(|(slot, kind, steps)| Path { slot: *slot, kind: *kind, steps });
+        let mut is_further = false;
+        Combinations::of(state, &Vec::from_iter(paths)).each(&mut by, &mut |by| {
+            if std::mem::replace(&mut is_further, true) {
+                self.repeats += 1 + by.iter().map(compare::weight).sum::<usize>() / LONG_BYTES;
             }
-            let (rows, totals) = self.group(by);
-            *rows += 1;
+            self.repeats <= REPEATS_MAX && self.add_to(by.to_vec(), row, bytes_max)
+        })
+    }
+
+    /// Adds the current row to one group, unless it is already there.
+    fn add_to(&mut self, by: Vec<Value>, row: &Document, bytes_max: usize) -> bool {
+        let (query, number) = (self.query, self.rows);
+        let Sums { count, last_row, totals } = self.group(by);
+        if std::mem::replace(last_row, number) != number {
+            *count += 1;
             let totals = totals.iter_mut().zip(&query.figures);
             let grown: usize = totals.map(|(total, it)| total.add(&row.values[it.1])).sum();
             self.bytes += grown;
-            if self.bytes >= bytes_max || self.repeats > REPEATS_MAX {
-                return false;
-            }
         }
-        true
-    }
-
-    /// The values by which a row is grouped: at least one.
-    fn values_of(&self, column: usize, row: &Document) -> Vec<Value> {
-        let array = match &row.values[column] {
-            Value::Json(json) if json.starts_with('[') => json,
-            value => return vec![value.clone()],
-        };
-        let kind = self.fields.kind(Field::Column(column));
-        let values = elements(array).map(|json| read(kind, json)).filter(|it| *it != Value::Null);
-        let distinct =
-            BTreeSet::from_iter(values.map(|it| SortKey::at(vec![it], [false].into_iter())));
-        let values = Vec::from_iter(distinct.into_iter().flat_map(SortKey::into_values));
-        if values.is_empty() { vec![Value::Null] } else { values }
+        self.bytes < bytes_max
     }
 
     pub(super) fn finish(self) -> impl Iterator<Item = Result<Group, SinkError>> {
-        self.groups.into_iter().map(|(by, (count, totals))| {
+        self.groups.into_iter().map(|(by, Sums { count, totals, .. })| {
             let aggregates = totals.into_iter().zip(&self.query.figures);
             let aggregates = aggregates.map(|(total, (aggregate, _))| total.value(*aggregate));
             Ok(Group {

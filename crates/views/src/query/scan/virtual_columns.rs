@@ -8,6 +8,9 @@ use crate::query::fields::{Fields, Source};
 use crate::rows::merge::Document;
 use crate::sink::query::Field;
 
+/// In microseconds.
+const DAY: i64 = 86_400_000_000;
+
 /// How to compute the virtual columns of one query.
 pub(super) struct VirtualColumns<'q> {
     pub fields: &'q Fields,
@@ -43,6 +46,10 @@ pub(super) fn read(kind: Kind, json: &str) -> Value {
     }
 }
 
+fn is_in_state(fields: &Fields, field: Field) -> bool {
+    fields.is_type() && !documents::is_metadata(fields.name(field))
+}
+
 /// The time that a value stands for.
 fn time_of(value: &Value) -> Option<i64> {
     let mut json = String::new();
@@ -54,6 +61,9 @@ impl<'q> VirtualColumns<'q> {
     pub(super) fn new(fields: &'q Fields, keys: &'q [Field], words: &'q [String]) -> Self {
         let steps = Vec::from_iter(fields.paths().iter().map(|column| match column.source {
             Source::State { .. } => documents::steps(&column.name).collect(),
+            Source::Period(field, ..) if is_in_state(fields, field) => {
+                documents::steps(fields.name(field)).collect()
+            }
             Source::Period(..) | Source::Score => Vec::new(),
         }));
         let state = fields.definition.column(documents::STATE).map(|(column, _)| column);
@@ -84,14 +94,35 @@ impl<'q> VirtualColumns<'q> {
                     self.read(column.kind, json)
                 }
                 Source::Period(field, period, zone) => {
-                    let time = time_of(self.value_of(*field, row, &values));
-                    time.and_then(|time| period.start(time, zone)).map_or(Value::Null, Value::Time)
+                    let value = self.value_of(*field, row, &values);
+                    let text = match value {
+                        Value::Text(text) => Some(text.as_str()),
+                        _ => located[at].json().strip_prefix('"'),
+                    };
+                    let start = |time| match text.is_some_and(|it| !it.contains(['T', 't', ' '])) {
+                        true => period.start_of_date(time, zone),
+                        false => period.start(time, zone),
+                    };
+                    time_of(value).and_then(start).map_or(Value::Null, Value::Time)
                 }
                 Source::Score => Value::Number(self.score(row)),
             };
             values.push(value);
         }
         Some(Computed { located, values, bytes })
+    }
+
+    /// Whether the period of a row depends on whether its time is a plain date, which only its
+    /// state shows.
+    pub(super) fn may_be_date(&self, row: &Document) -> bool {
+        self.fields.paths().iter().any(|column| match &column.source {
+            Source::Period(field @ Field::Column(at), period, zone) => {
+                matches!(row.values.get(*at), Some(&Value::Time(time)) if time % DAY == 0
+                    && is_in_state(self.fields, *field)
+                    && period.start(time, zone) != period.start_of_date(time, zone))
+            }
+            _ => false,
+        })
     }
 
     /// Like [`read`]. In the filter of a job, a value that is not a time is not `null` either.

@@ -4,6 +4,7 @@
 use super::compare::{Comparable, Comparison};
 use super::condition::Condition;
 use super::virtual_columns::{Computed, VirtualColumns, read};
+use crate::collection::documents::{SECONDS_RANGE, is_in_seconds};
 use crate::collection::paths::Located;
 use crate::definition::value::{Kind, Value};
 use crate::query::fields::{Fields, Source};
@@ -24,6 +25,8 @@ const STRING: Types = 16;
 const OBJECT: Types = 32;
 /// The field is an array, or inside one. The other types are then those of the elements.
 const ARRAY: Types = 64;
+/// A time that is probably in seconds.
+const SECONDS: Types = 128;
 const VALUES: Types = BOOLEAN | NUMBER | TIME | STRING | OBJECT;
 
 fn type_of(value: &Value) -> Types {
@@ -41,6 +44,7 @@ fn type_of_json(kind: Kind, json: &str) -> Types {
     match json.as_bytes().first() {
         Some(b'{' | b'[') => OBJECT,
         Some(b'n') => NULL,
+        _ if kind == Kind::Time && is_in_seconds(json) => TIME | SECONDS,
         _ if kind == Kind::Time && read(kind, json) != Value::Null => TIME,
         Some(b'"') => STRING,
         Some(b't' | b'f') => BOOLEAN,
@@ -85,7 +89,13 @@ impl Observed {
                 (Source::Period(field, ..), _) if computed.values[at] == Value::Null => {
                     type_of(columns.value_of(*field, row, &computed.values)) | NULL
                 }
-                (Source::Period(..) | Source::Score, _) => NULL,
+                (Source::Period(field, ..), _) => {
+                    let value = columns.value_of(*field, row, &computed.values);
+                    let is_small =
+                        matches!(value, Value::Integer(it) if SECONDS_RANGE.contains(it));
+                    if is_small { NULL | SECONDS } else { NULL }
+                }
+                (Source::Score, _) => NULL,
                 (_, Located::Missing) => 0,
                 (_, field @ Located::At(json, left)) if field.is_array() => {
                     bytes += json.len();
@@ -118,6 +128,10 @@ impl Observed {
                 let others = if seen(field) & given == 0 { seen(field) & VALUES } else { 0 };
                 let consequence = format!("which cannot be compared with {}", names(given));
                 warn(Cause::TypeMismatch, field, others, &consequence);
+            }
+            if matches!(check, Check::Matches(_)) && seen(field) & (STRING | TIME) == 0 {
+                let consequence = "which no pattern matches";
+                warn(Cause::TypeMismatch, field, seen(field) & VALUES, consequence);
             }
             let Check::Passes(comparisons) = check else { return };
             for comparison in comparisons.iter().filter(|_| fields.kind(field) == Kind::Json) {
@@ -156,6 +170,11 @@ impl Observed {
                 );
             }
         }
+        let in_seconds = fields.paths().iter().zip(&self.0).filter(|(_, it)| *it & SECONDS != 0);
+        let message = |name: &str| {
+            format!("{name} has numbers that are probably seconds, but a time counts milliseconds")
+        };
+        all.extend(in_seconds.map(|(it, _)| Warning::new(Cause::UnfitValues, &it.name, message)));
         let unknown = fields.paths().iter().zip(&self.0).filter(|(_, types)| **types == 0);
         let message = |name: &str| format!("no scanned document has the field {name}");
         all.extend(unknown.map(|(it, _)| Warning::new(Cause::UnknownField, &it.name, message)));

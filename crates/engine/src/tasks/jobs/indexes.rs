@@ -1,0 +1,94 @@
+//! Takes the candidates of a job from an index, so that its cost follows its matches.
+//!
+//! A document that has had the job's command may no longer be in the index. A node that repeats
+//! part of the job must still find and count it, so candidates are stored with the progress before
+//! they get their commands. Likewise, a job stores that it has changed to a full pass.
+
+use super::selection::Selection;
+use async_trait::async_trait;
+use quokka_core::{EntityId, Json};
+use quokka_handler::Handlers;
+use quokka_storage::store::tasks::jobs::Candidates;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The most candidates that are taken at once, and their size. The progress has room for 64 KiB.
+const IDS_MAX: usize = 2000;
+const BYTES_MAX: usize = 32 << 10;
+/// How long an index may take to catch up, and to also return the candidates.
+const WAIT_MAX: Duration = Duration::from_millis(1500);
+const TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Which candidates a job wants.
+pub struct CandidateRange<'r> {
+    /// They are above this id.
+    pub after: &'r str,
+    /// They are not above this one.
+    pub last: &'r str,
+    /// The most to return, beginning with the lowest id.
+    pub limit: usize,
+    /// The schema version in which the job sees documents.
+    pub shape: u32,
+    /// Until when to wait for an index that is behind.
+    pub until: Instant,
+}
+
+/// The indexes of queryable types.
+#[async_trait]
+pub trait Indexes: Send + Sync {
+    /// Returns ids that include every document which has matched a filter since before the call, or
+    /// `None` if no index serves the filter. An error may be temporary.
+    async fn candidates(
+        &self,
+        code: &dyn Handlers,
+        filter: &Json,
+        range: CandidateRange<'_>,
+    ) -> Result<Option<Candidates>, String>;
+}
+
+impl Selection<'_> {
+    /// The next candidates up to `last`, as [`Indexes::candidates`] returns them.
+    pub(super) async fn candidates(
+        &self,
+        after: Option<&EntityId>,
+        last: &EntityId,
+    ) -> Result<Option<Candidates>, String> {
+        let (Some(indexes), Some(filter)) = (self.tasks.0.indexes.get(), &self.options.filter)
+        else {
+            return Ok(None);
+        };
+        let range = CandidateRange {
+            after: after.map_or("", EntityId::as_str),
+            last: last.as_str(),
+            limit: IDS_MAX,
+            shape: self.shape(),
+            until: Instant::now() + WAIT_MAX,
+        };
+        let found = timeout(TIME_MAX, indexes.candidates(&*self.code, filter, range)).await;
+        let found = found.unwrap_or_else(|_| Err("it does not respond in time".into()));
+        Ok(found.map_err(|reason| format!("it waits for its index: {reason}"))?.map(shorten))
+    }
+}
+
+fn shorten(Candidates { mut ids, are_last }: Candidates) -> Candidates {
+    let (count, mut bytes) = (ids.len(), 0);
+    ids.retain(|id| {
+        bytes += id.as_str().len() + r#""","#.len();
+        bytes <= BYTES_MAX
+    });
+    Candidates { are_last: are_last && ids.len() == count, ids }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_ids_fit_in_the_stored_progress() {
+        for (length, count, are_last) in [(10, 2000, true), (61, 512, false)] {
+            let ids = vec![EntityId::trusted(&"x".repeat(length)); IDS_MAX];
+            let kept = shorten(Candidates { ids, are_last: true });
+            assert_eq!((kept.ids.len(), kept.are_last), (count, are_last));
+        }
+    }
+}
