@@ -7,6 +7,8 @@ mod csv;
 mod csv_round_trip;
 mod filters;
 mod find;
+mod fresh;
+mod jobs;
 mod lifecycle;
 mod model;
 mod options;

@@ -21,4 +21,8 @@ export const commands = {
 };
 export const expires = (state) => state.until;
 export const unique = { name: (state) => state.name };
-export const query = { columns: { touches: "integer" }, totals: [{ by: [], sum: ["touches"] }] };
+export const query = {
+  columns: { touches: "integer", mark: "string" },
+  indexes: [["mark"]],
+  totals: [{ by: [], sum: ["touches"] }],
+};

@@ -1,4 +1,4 @@
-"""Queries of a type agree with the log, honour `min=TOKEN`, and keep nothing of an erased entity.
+"""Queries of a type agree with the log, honour `min`, and keep nothing of an erased entity.
 
 `reshape` changes the indexes, `views` waits until the generated views have caught up without dead
 letters, and `unique` checks lookups by a unique value.
@@ -92,6 +92,7 @@ async def query_with_token(me: Client) -> bool:
     is_root = attempt.command in ROOTS
     entity_type = me.random.choice(list(COLUMNS)) if is_root else model.type_of(attempt.entity)
     token = re.search('"token":"([^"]+)"', attempt.response_text)[1]
+    token = me.random.choice([token, "$now"])
     query, node = me.random.choice(COMPLETE[entity_type]), me.any_node()
     path, began = f"/v1/entities/{entity_type}?{query}&limit=1000&min={token}", me.history.now()
     status, text, _ = await me.request(node, "GET", path, timeout=5)

@@ -20,7 +20,9 @@ PATH = "/v1/admin/jobs"
 async def start(me, by_handler):
     name = f"j{len(me.history.jobs)}"
     me.history.jobs.append(Record(name=f"{OWNER}/{name}" if by_handler else name))
-    where = {"until": None, "mark": {"$ne": name}}
+    # These filters are equivalent, but an index serves only the second.
+    others = [{"mark": test} for test in (None, {"$lt": name}, {"$gt": name})]
+    where = {"until": None} | me.random.choice([{"mark": {"$ne": name}}, {"$or": others}])
     job = {"type": "visit", "where": where, "run": "mark", "request": {"name": name}}
     path = f"/v1/entities/{OWNER}/start" if by_handler else f"{PATH}/{name}"
     statuses = [(await me.request(me.any_node(), "POST", path, job))[0] for _ in range(2)]
