@@ -5,7 +5,7 @@ use super::definition::Definition;
 use super::fence;
 use super::rows::merge::CROWDED;
 use quokka_core::{EntityId, EntityKey, EntityType, Version};
-use quokka_engine::tasks::jobs::CandidateRange;
+use quokka_engine::tasks::CandidateRange;
 use quokka_platform::task::BoxFuture;
 use quokka_storage::store::table::{IfExists, create, insert, name, number, text};
 use quokka_storage::store::{SqlStore, StoreError};

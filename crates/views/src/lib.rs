@@ -17,6 +17,7 @@ pub mod collection;
 pub mod definition;
 pub(crate) mod fence;
 mod generations;
+mod job_candidates;
 mod lag;
 mod live_queries;
 #[doc(hidden)]

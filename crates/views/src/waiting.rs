@@ -291,8 +291,8 @@ impl Views {
     }
 
     /// The current end of each partition of these types. The response to a transaction names only
-    /// the event of its root, but the others cannot be after these positions. Concurrent calls share
-    /// their reads.
+    /// the event of its root, but the others cannot be after these positions. Concurrent calls
+    /// share their reads.
     pub async fn current_heads(
         &self,
         types: &[EntityType],

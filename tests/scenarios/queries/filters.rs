@@ -224,7 +224,12 @@ async fn filters_find_what_mongodb_finds() {
     let mut mongodb = Command::new(program);
     let mut mongodb =
         mongodb.arg("find").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let input = json!({"documents": all, "filters": filters}).to_string();
+    // As they are stored, with 1.0 as an integer.
+    let stored = node.all("plain").await.into_iter();
+    let stored = Value::from_iter(
+        stored.map(|it| (it["entity_id"].as_str().unwrap().to_owned(), it["state"].clone())),
+    );
+    let input = json!({"documents": stored, "filters": filters}).to_string();
     mongodb.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = mongodb.wait_with_output().unwrap().stdout;
     let expected: Vec<BTreeSet<String>> = serde_json::from_slice(&output).unwrap();

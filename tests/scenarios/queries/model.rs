@@ -148,8 +148,8 @@ fn has_type(value: &Value, wanted: &Value) -> bool {
         Value::String(_) => "string",
         Value::Array(_) => "array",
         Value::Object(_) => "object",
-        _ if value.is_f64() => "double",
-        _ if i32::try_from(value.as_i64().unwrap()).is_ok() => "int",
+        _ if value.as_f64().unwrap().fract() != 0.0 => "double",
+        _ if value.as_f64().unwrap().abs() <= i32::MAX.into() => "int",
         _ => "long",
     };
     *wanted == name

@@ -13,6 +13,7 @@ mod clock;
 mod fire;
 mod gauges;
 mod hosts;
+mod indexes;
 pub mod jobs;
 mod operate;
 mod poller;
@@ -24,4 +25,5 @@ pub mod status;
 mod timers;
 
 pub use check::{Unrunnable, check_pending, unrunnable};
+pub use indexes::{CandidateRange, Indexes};
 pub use runner::{Options, Tasks};

@@ -1,6 +1,6 @@
 //! State shared by a node's task pollers.
 
-use super::jobs::Indexes;
+use super::indexes::Indexes;
 use crate::cluster::Cluster;
 use crate::partition::{Alarms, Partitions};
 use quokka_core::ShardId;

@@ -1,6 +1,8 @@
 //! The operand of `$type`: types of JSON values, under the names and numbers that MongoDB uses.
 
+use crate::collection::documents::typed;
 use crate::collection::paths::elements;
+use crate::definition::value::{Kind, Value};
 
 /// A set of types, with a bit for the number of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +37,7 @@ impl JsonTypes {
         all.extend(all.is_empty().then_some(json));
         let bits = |json: &str| {
             let is_named = |(name, number): &(&str, u32)| {
-                json.trim_matches('"') == *name || json.parse() == Ok(*number)
+                json == format!("\"{name}\"") || json.parse() == Ok(*number)
             };
             match NAMES.into_iter().find(is_named) {
                 Some((_, number)) => Ok(1 << number),
@@ -59,9 +61,12 @@ impl JsonTypes {
             Some(b'[') => ARRAY,
             Some(b't' | b'f') => BOOL,
             Some(b'n') => NULL,
-            _ if json.parse::<i32>().is_ok() => INT,
-            _ if json.parse::<i64>().is_ok() => LONG,
-            _ => DOUBLE,
+            // JavaScript handlers store 1.0 as 1, so the way of writing a number must not matter.
+            _ => match typed(Kind::Integer, json) {
+                Some(Value::Integer(whole)) if i32::try_from(whole).is_ok() => INT,
+                Some(_) => LONG,
+                None => DOUBLE,
+            },
         };
         self.0 >> number & 1 == 1
     }
@@ -73,12 +78,13 @@ mod tests {
 
     #[test]
     fn types_have_the_names_and_numbers_of_mongodb() {
-        let values = ["1", "2147483648", "18446744073709551615", "1.0", "\"1\"", "null", "[]"];
+        let values =
+            ["1", "2147483648", "18446744073709551615", "1.0", "1.5", "\"1\"", "null", "[]"];
         for (operand, expected) in [
-            (r#""int""#, "1"),
+            (r#""int""#, "1 1.0"),
             ("18", "2147483648"),
-            (r#""double""#, "18446744073709551615 1.0"),
-            (r#""number""#, "1 2147483648 18446744073709551615 1.0"),
+            (r#""double""#, "18446744073709551615 1.5"),
+            (r#""number""#, "1 2147483648 18446744073709551615 1.0 1.5"),
             (r#"[2,"null","array"]"#, "\"1\" null []"),
         ] {
             let types = JsonTypes::parse(operand).unwrap();

@@ -2,10 +2,9 @@
 //!
 //! The queries that a sink runs, and the choice of their index, are in [`crate::sink::query`].
 
-mod branches;
+pub(crate) mod branches;
 pub(crate) mod changed_rows;
 pub mod fields;
-mod job_candidates;
 pub mod json_types;
 pub mod pattern;
 pub mod period;

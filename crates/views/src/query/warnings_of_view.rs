@@ -139,13 +139,13 @@ async fn unfit_columns(
 }
 
 /// The column [`UNFIT`] and its index, if the view has them.
-pub(super) fn unfit_index(definition: &Definition) -> Option<(usize, Index)> {
+pub(crate) fn unfit_index(definition: &Definition) -> Option<(usize, Index)> {
     let index = definition.indexes.iter().position(|index| index == &[UNFIT])?;
     Some((definition.column(UNFIT)?.0, Index::Declared(index)))
 }
 
 /// The distinct values of the column [`UNFIT`] in the visible rows, in ascending order.
-pub(super) async fn unfit_sets(
+pub(crate) async fn unfit_sets(
     definition: &Definition,
     sink: &dyn Sink,
     visible: &[(Field, Test)],

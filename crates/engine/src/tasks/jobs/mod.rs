@@ -9,8 +9,8 @@
 //! conditional on the version that matched the filter. If an entity changes too often for that, its
 //! worker evaluates the filter (`partition::job_filters`).
 
+mod candidates;
 mod dry_run;
-mod indexes;
 mod operate;
 mod pace;
 mod selection;
@@ -18,7 +18,6 @@ mod slices;
 mod window;
 
 pub use dry_run::{DryRun, Sample, SampleChange};
-pub use indexes::{CandidateRange, Indexes};
 pub use operate::{JobError, JobState, JobStatus};
 pub use slices::CLIENTS_PATH;
 pub(super) use slices::Jobs;

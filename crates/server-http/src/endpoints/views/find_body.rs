@@ -137,12 +137,12 @@ fn projection(fields: &Fields, names: Vec<String>) -> Result<Option<Vec<String>>
     at_most("fields", names.len(), FIELDS_MAX, "fields")?;
     for name in &names {
         let checked: Result<(), FieldError> = match fields.is_type() {
-            true if fields.declares(name) => fields.check_in_state(name),
             true if name == documents::STATE => {
                 Err("for the whole state, omit fields".to_owned().into())
             }
             // Every result has the metadata.
             true if documents::is_metadata(name) => Ok(()),
+            true if fields.declares(name) && !name.ends_with(documents::ELEMENTS) => Ok(()),
             true => check_plain(name).and_then(|()| fields.check_in_state(name)),
             false if name == KEY || fields.definition.column(name).is_some() => Ok(()),
             false => Err(fields.definition.no_column(name).into()),

@@ -4,7 +4,7 @@ use super::comparisons::Comparisons;
 use super::where_syntax::read_filter;
 use async_trait::async_trait;
 use quokka_core::Json;
-use quokka_engine::tasks::jobs::{CandidateRange, Indexes};
+use quokka_engine::tasks::{CandidateRange, Indexes};
 use quokka_handler::Handlers;
 use quokka_storage::store::tasks::jobs::Candidates;
 use quokka_views::Views;

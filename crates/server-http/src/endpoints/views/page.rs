@@ -369,8 +369,8 @@ impl Page {
         self.complete((self.start(log)?, limit), budget, views).await
     }
 
-    /// Like [`Page::find`], with the total, the facets and the warnings. Without `views`, it has only those of
-    /// the rows that it reads.
+    /// Like [`Page::find`], with the total, the facets and the warnings. Without `views`, it has
+    /// only those of the rows that it reads.
     pub(super) async fn complete(
         &self,
         (after, limit): (Option<Vec<Value>>, usize),

@@ -10,7 +10,7 @@ use crate::rows::merge::Document;
 use crate::sink::query::Field;
 use std::cell::Cell;
 
-/// The most bytes of arrays and searched strings that are examined for one row, counting each comparison.
+/// The most bytes of arrays and searched strings that are examined for one row, in all comparisons.
 pub(super) const WORK_MAX: usize = 16 << 20;
 /// The work for one part of a condition on one element of an array, as a number of bytes.
 const ELEMENT_STEP_BYTES: usize = 4;

@@ -5,18 +5,18 @@
 //! if an event is a dead letter, or during a migration. The view is awaited, the documents of the
 //! next two kinds are always candidates, and a migration rules out the index.
 
-use super::branches::Planner;
-use super::fields::Fields;
-use super::predicate::{Conjunction, Predicate};
-use super::warnings_of_view::{unfit_index, unfit_sets};
 use crate::collection::columns::unfit_in;
 use crate::collection::documents::{self, STATE};
 use crate::definition::value::Value;
+use crate::query::branches::Planner;
+use crate::query::fields::Fields;
+use crate::query::predicate::{Conjunction, Predicate};
+use crate::query::warnings_of_view::{unfit_index, unfit_sets};
 use crate::sink::SinkError;
 use crate::sink::query::{Branch, Field, Query, Test};
 use crate::views::{LiveView, Views};
 use quokka_core::EntityId;
-use quokka_engine::tasks::jobs::CandidateRange;
+use quokka_engine::tasks::CandidateRange;
 use quokka_platform::task::BoxFuture;
 use quokka_storage::store::code::rules;
 use quokka_storage::store::tasks::jobs::Candidates;
@@ -58,7 +58,7 @@ fn unfit_branches(fields: &Fields, sets: Vec<Value>) -> Vec<Branch> {
 }
 
 impl Views {
-    /// Implements [`quokka_engine::tasks::jobs::Indexes`] for a filter on the view of a type.
+    /// Implements [`quokka_engine::tasks::Indexes`] for a filter on the view of a type.
     pub fn job_candidates<'a>(
         &'a self,
         view: &'a LiveView,

@@ -5,9 +5,8 @@
 //! they get their commands. Likewise, a job stores that it has changed to a full pass.
 
 use super::selection::Selection;
-use async_trait::async_trait;
-use quokka_core::{EntityId, Json};
-use quokka_handler::Handlers;
+use crate::tasks::indexes::CandidateRange;
+use quokka_core::EntityId;
 use quokka_storage::store::tasks::jobs::Candidates;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -19,35 +18,8 @@ const BYTES_MAX: usize = 32 << 10;
 const WAIT_MAX: Duration = Duration::from_millis(1500);
 const TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Which candidates a job wants.
-pub struct CandidateRange<'r> {
-    /// They are above this id.
-    pub after: &'r str,
-    /// They are not above this one.
-    pub last: &'r str,
-    /// The most to return, beginning with the lowest id.
-    pub limit: usize,
-    /// The schema version in which the job sees documents.
-    pub shape: u32,
-    /// Until when to wait for an index that is behind.
-    pub until: Instant,
-}
-
-/// The indexes of queryable types.
-#[async_trait]
-pub trait Indexes: Send + Sync {
-    /// Returns ids that include every document which has matched a filter since before the call, or
-    /// `None` if no index serves the filter. An error may be temporary.
-    async fn candidates(
-        &self,
-        code: &dyn Handlers,
-        filter: &Json,
-        range: CandidateRange<'_>,
-    ) -> Result<Option<Candidates>, String>;
-}
-
 impl Selection<'_> {
-    /// The next candidates up to `last`, as [`Indexes::candidates`] returns them.
+    /// The next candidates up to `last`, or `None` if no index serves the filter.
     pub(super) async fn candidates(
         &self,
         after: Option<&EntityId>,
