@@ -27,7 +27,8 @@ install_servers() {
   enable_etcd
   # Tests restore dumps, and shift the clocks of some nodes.
   local packages=(curl:curl mariadb-dump:mariadb-client etcd:etcd-server redis-server:redis-server
-    /usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1:libfaketime)
+    /usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1:libfaketime
+    /usr/share/unicode/auxiliary/WordBreakTest.txt:unicode-data)
   [ -n "${TEST_MARIADB_URL:-}" ] || packages+=("${mariadb_packages[@]}")
   tests/tools/packages "${packages[@]}" ||
     fail "packages are missing. TEST_MARIADB_URL can name a MariaDB server to use instead."

@@ -1,12 +1,12 @@
 //! What a view module declares: its source types, columns and indexes. The column types are in
 //! [`super::definition::value`].
 
-pub(crate) mod search;
+pub mod search;
 pub(crate) mod sums;
 pub(crate) mod totals;
 pub mod value;
 
-use super::definition::search::Matching;
+use super::definition::search::{Matching, Tokenizer};
 use super::definition::value::Kind;
 use quokka_core::{CollectTree, EntityType, spelling};
 use serde::{Deserialize, Serialize};
@@ -87,6 +87,10 @@ pub struct Definition {
     /// type of those. An index with such a column has an entry for each element.
     #[serde(skip)]
     pub elements: BTreeMap<String, Kind>,
+    /// How the search columns are indexed. It is no part of the code: each generation gets the one
+    /// that all nodes know.
+    #[serde(skip)]
+    pub tokenizer: Tokenizer,
 }
 
 /// A stored count, and sums, for each group of rows.
@@ -112,6 +116,8 @@ const DATABASE_WITH_TOTALS: &str = "database with totals";
 const DATABASE_WITHOUT_STATES: &str = "database without states";
 /// Likewise for a view with indexes of elements.
 const DATABASE_WITH_ARRAYS: &str = "database with arrays";
+/// The stored number of [`Tokenizer::Unicode`]. Versions without it ignore the field.
+const UNICODE: u32 = 2;
 
 /// What is stored in addition to the fields of a module.
 #[derive(Default, Deserialize)]
@@ -120,6 +126,7 @@ struct Additions {
     weights: BTreeMap<String, u32>,
     elements: BTreeMap<String, Kind>,
     omits_states: bool,
+    tokenizer: u32,
 }
 
 fn database() -> String {
@@ -154,7 +161,10 @@ impl Definition {
         let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)?;
         members.retain(|name, _| FIELDS.contains(&name.as_str()));
         let mut definition: Definition = serde_json::from_value(members.into())?;
-        let Additions { weights, elements, omits_states } = serde_json::from_str(text)?;
+        let Additions { weights, elements, omits_states, tokenizer } = serde_json::from_str(text)?;
+        if !definition.search.is_empty() && tokenizer < UNICODE {
+            definition.tokenizer = Tokenizer::Legacy;
+        }
         (definition.weights, definition.elements) = (weights, elements);
         definition.omits_states = omits_states || definition.sink == DATABASE_WITHOUT_STATES;
         let is_marked = [DATABASE_WITH_TOTALS, DATABASE_WITHOUT_STATES, DATABASE_WITH_ARRAYS];
@@ -166,11 +176,12 @@ impl Definition {
 
     /// The form in which the catalog stores it.
     pub(crate) fn encode(&self) -> serde_json::Result<String> {
+        let is_unicode = !self.search.is_empty() && self.tokenizer == Tokenizer::Unicode;
         let sink = match () {
             () if !self.elements.is_empty() => DATABASE_WITH_ARRAYS,
             () if self.omits_states => DATABASE_WITHOUT_STATES,
             () if !self.totals.is_empty() => DATABASE_WITH_TOTALS,
-            () if !self.weights.is_empty() => &self.sink,
+            () if is_unicode || !self.weights.is_empty() => &self.sink,
             () => return serde_json::to_string(self),
         };
         let mut stored = serde_json::to_value(self)?;
@@ -179,6 +190,9 @@ impl Definition {
         stored["weights"] = serde_json::to_value(&self.weights)?;
         stored["elements"] = serde_json::to_value(&self.elements)?;
         stored["omits_states"] = self.omits_states.into();
+        if is_unicode {
+            stored["tokenizer"] = UNICODE.into();
+        }
         Ok(stored.to_string())
     }
 
@@ -324,7 +338,7 @@ impl Definition {
 
     /// How `q` matches words.
     pub(crate) fn matching(&self) -> Matching {
-        if self.loose { Matching::Beginnings } else { Matching::Words }
+        Matching { tokenizer: self.tokenizer, is_loose: self.loose }
     }
 
     /// Whether an entity type is a source of the view.
@@ -424,6 +438,17 @@ mod tests {
         let stored = definition.encode().unwrap();
         assert!(stored.contains(r#""sink":"database with arrays""#), "{stored}");
         assert_eq!(Definition::stored(&stored).unwrap(), definition);
+    }
+
+    #[test]
+    fn the_tokenizer_is_stored_but_not_hashed() {
+        let legacy = Definition::stored(r#"{"from":["a"],"search":["name"]}"#).unwrap();
+        assert_eq!(legacy.tokenizer, Tokenizer::Legacy);
+        let unicode = Definition { tokenizer: Tokenizer::Unicode, ..legacy.clone() };
+        assert_eq!(unicode.fingerprint(), legacy.fingerprint());
+        for definition in [legacy, unicode] {
+            assert_eq!(Definition::stored(&definition.encode().unwrap()).unwrap(), definition);
+        }
     }
 
     #[test]

@@ -14,6 +14,12 @@ pub trait Owners: Send + Sync + 'static {
     /// Queries the owner. Returns `None` if it does not respond.
     async fn ask(&self, request: &ProgressRequest) -> Option<bool>;
 
+    /// Queries all other nodes. Returns false if one denies, and otherwise `None` if one does not
+    /// respond or the nodes are unknown.
+    async fn ask_all(&self, _request: &ProgressRequest) -> Option<bool> {
+        None
+    }
+
     /// Asks the owner which rows it has changed. Returns `None` if it does not say.
     async fn changes(&self, _request: &ChangesRequest) -> Option<Changes> {
         None
@@ -25,7 +31,7 @@ pub trait Owners: Send + Sync + 'static {
 pub struct ProgressRequest {
     /// The view's name.
     pub view: EntityType,
-    /// The generation, or [`ProgressRequest::IN_USE`].
+    /// The generation, [`ProgressRequest::IN_USE`] or [`ProgressRequest::HAS_UNICODE`].
     pub generation: u32,
     /// The entity type, shard and last required event id of each partition.
     pub places: Vec<(EntityType, u16, u64)>,
@@ -36,4 +42,6 @@ pub struct ProgressRequest {
 impl ProgressRequest {
     /// As a generation, asks whether the node uses the view at all. Nodes before 0.21.0 say no.
     pub const IN_USE: u32 = 0;
+    /// As a generation, asks whether the node has the Unicode tokenizer. Other nodes say no.
+    pub const HAS_UNICODE: u32 = u32::MAX;
 }

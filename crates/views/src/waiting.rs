@@ -222,6 +222,8 @@ impl Views {
     pub async fn confirm_progress(&self, request: &ProgressRequest) -> bool {
         if request.generation == ProgressRequest::IN_USE {
             return self.is_in_use(&request.view).await;
+        } else if request.generation == ProgressRequest::HAS_UNICODE {
+            return true;
         }
         let key = (request.view.clone(), request.generation);
         let position = |(entity_type, shard, event_id): &(EntityType, u16, u64)| {

@@ -2,6 +2,7 @@
 
 use crate::compat::convert::convert;
 use quokka_core::EntityType;
+use quokka_views::definition::search::Tokenizer;
 use quokka_views::definition::value::Kind;
 use quokka_views::definition::{self as internal, DATABASE, Fault, KnownNames};
 use quokka_views::rows::change::{self, Change};
@@ -45,7 +46,8 @@ convert! {
         from, sink, columns, indexes, search, loose, ttl, sync, scans;
         totals: |_| Vec::new(), retain: |_| false, omits_states: |_| false,
         replace: |_| false, partial: |_| false,
-        weights: |_| BTreeMap::new(), elements: |_| BTreeMap::new()
+        weights: |_| BTreeMap::new(), elements: |_| BTreeMap::new(),
+        tokenizer: |_| Tokenizer::Legacy
     }
 }
 

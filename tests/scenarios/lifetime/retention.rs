@@ -439,3 +439,27 @@ async fn incomplete_bundle_after(old_event: u64) {
     has(&Api::at(&server.base).bundle(&both).await, 500, "");
     server.has_logged("only some events of a bundle").await;
 }
+
+#[tokio::test]
+async fn a_new_tokenizer_does_not_replace_the_rows_of_dropped_events() {
+    let code = Code::new(&format!("export const query = {{ search: ['name'] }}; {AT_ONCE}"));
+    let view = "export default { from: ['user'], columns: { name: 'string' }, search: ['name'], \
+        partial: true, map: ({ version, state }) => ({ key: `v${version}`, set: { name: state.name } }) };";
+    code.write("views/names.js", view);
+    let db = TestDb::sqlite().unwrap();
+    let server = on(&code, &db).start();
+    let node = Api::at(&server.base);
+    node.ok("user/a/make", json!({"name": "ann", "euros": 1})).await;
+    node.ok("user/a/add", Value::Null).await;
+    until_dropped(&server, 2).await;
+    server.stop();
+    let as_legacy = "UPDATE quokka_views SET definition = json_remove(definition, '$.tokenizer')";
+    assert!(execute(&db, as_legacy).await);
+
+    let server = on(&code, &db).start();
+    let node = Api::at(&server.base);
+    node.until("views", |all| all["views"][0]["generation"] == 2).await;
+    let generations = "SELECT generation FROM quokka_views WHERE view = 'names'";
+    assert_eq!(select(&db, generations).await, "1");
+    has(&node.get("views/names?q=ann&count").await, 200, r#""count":2"#);
+}

@@ -12,6 +12,8 @@ mod model;
 mod options;
 mod random;
 mod scans;
+mod search;
+mod unicode_data;
 mod without_copy;
 
 use crate::documents::*;

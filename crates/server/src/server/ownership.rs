@@ -4,6 +4,7 @@
 use super::releases::Loader;
 use crate::config::{self, Settings};
 use async_trait::async_trait;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use quokka_core::{CollectTree, EntityType, Member, NodeId, ShardId};
 use quokka_engine::cluster::election::{DatabaseElection, Election};
 use quokka_engine::cluster::{self, Cluster};
@@ -16,9 +17,12 @@ use quokka_views::{Changes, ChangesRequest, Sinks};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 struct ViewOwners {
     cluster: Cluster,
+    /// How long a list of nodes is trusted after a leader has confirmed it.
+    map_age_max: Duration,
 }
 
 impl ViewOwners {
@@ -35,6 +39,22 @@ impl quokka_views::Owners for ViewOwners {
 
     async fn ask(&self, request: &quokka_views::ProgressRequest) -> Option<bool> {
         self.cluster.ask_owner(self.shard(&request.view), http::VIEW_PATH, request).await
+    }
+
+    async fn ask_all(&self, request: &quokka_views::ProgressRequest) -> Option<bool> {
+        let age = self.cluster.status().map_age_ms.map(Duration::from_millis);
+        let mut all = age.is_some_and(|age| age <= self.map_age_max).then_some(true);
+        let others = self.cluster.others();
+        let requests = others.iter().map(|node| self.cluster.ask(node, http::VIEW_PATH, request));
+        let mut responses = FuturesUnordered::from_iter(requests);
+        while let Some(response) = responses.next().await {
+            match response {
+                Some(true) => {}
+                Some(false) => return Some(false),
+                None => all = None,
+            }
+        }
+        all
     }
 
     async fn changes(&self, request: &ChangesRequest) -> Option<Changes> {
@@ -54,7 +74,10 @@ pub(super) fn view_parts(
         store: store.clone(),
         tail: feed.tail().clone(),
         partitions: cluster.router().partitions().clone(),
-        owners: Arc::new(ViewOwners { cluster: cluster.clone() }),
+        owners: Arc::new(ViewOwners {
+            cluster: cluster.clone(),
+            map_age_max: config.cluster.heartbeat * cluster::HEARTBEATS_MISSED_MAX,
+        }),
         sinks,
         js: options.clone(),
         scan_max: config.views.scan_max,

@@ -165,6 +165,7 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
         partial: false,
         weights: weights.iter().map(|(name, weight)| (column(name), *weight)).collect_tree(),
         elements: BTreeMap::new(),
+        tokenizer: search::Tokenizer::default(),
     };
     let typed = declared.columns.iter().map(|(name, kind)| (column(name), Some(*kind)));
     let mut named: BTreeMap<String, Option<Kind>> = typed.collect_tree();

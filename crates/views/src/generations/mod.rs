@@ -4,4 +4,5 @@ pub(crate) mod build;
 pub(crate) mod registry;
 pub(crate) mod removal;
 pub(crate) mod stored_code;
+mod tokenizers;
 pub(crate) mod versions;

@@ -33,7 +33,7 @@ use tokio_util::task::TaskTracker;
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// How long the owner of a view has to confirm that it updates the view, and after how many
 /// consecutive failures other nodes take over.
-const REQUEST_MAX: Duration = Duration::from_millis(500);
+pub(super) const REQUEST_MAX: Duration = Duration::from_millis(500);
 const UNCONFIRMED_MIN: u32 = 3;
 /// How many sinks are prepared concurrently.
 const PREPARED_MAX: usize = 4;
@@ -166,7 +166,8 @@ impl Views {
                     if matches!(is_inserted, Ok(true)) {
                         inserted = modules.clone();
                     }
-                    self.refresh(&modules).await.and(is_inserted.map(drop))
+                    self.refresh(&modules).await.and(is_inserted)?;
+                    self.change_tokenizers(&modules).await
                 };
                 match pin.scope(refreshed).await {
                     Ok(()) => is_failing = false,

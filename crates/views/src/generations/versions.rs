@@ -161,7 +161,8 @@ impl Views {
         let (number, status) = newest.map_or((1, GenerationStatus::Current), |newest| {
             (newest.number + 1, GenerationStatus::Building)
         });
-        let (version, definition) = (module.version.clone(), module.definition.clone());
+        let (version, definition) =
+            (module.version.clone(), self.next_definition(module, known).await);
         let generation = Generation { number, version, status, definition, reason: None };
         if newest.is_none() {
             // Only a user who may delete can have dropped a view, so this may fail.
@@ -228,7 +229,7 @@ impl Views {
 }
 
 /// The newest of the generations, unless its build was abandoned.
-fn newest(known: &[Generation]) -> Option<&Generation> {
+pub(super) fn newest(known: &[Generation]) -> Option<&Generation> {
     known.iter().find(|it| it.status != GenerationStatus::Old).or(known.first())
 }
 

@@ -99,7 +99,7 @@ impl Document {
         self.origin.set_at > self.origin.deleted_at
     }
 
-    /// The tokens under which a search finds it.
+    /// The tokens and phrases under which a search finds it.
     pub(crate) fn search_terms(&self, definition: &Definition) -> BTreeSet<String> {
         if !self.exists() {
             return BTreeSet::new();

@@ -11,6 +11,7 @@
 
 mod extremes;
 mod groups;
+mod search;
 mod sources;
 
 pub use extremes::{
@@ -22,6 +23,10 @@ pub use groups::{
     a_restriction_hides_other_documents, groups_are_ordered_by_their_figures,
     groups_have_aggregates, sums_do_not_overflow,
 };
+pub use search::{
+    documents_are_found_by_the_beginnings_of_words, documents_are_found_by_their_words,
+    searches_follow_unicode,
+};
 pub use sources::the_source_index_finds_the_rows_of_an_entity;
 
 use super::database::Database;
@@ -31,7 +36,7 @@ use crate::definition::Definition;
 use crate::definition::value::Value;
 use crate::rows::change::Change;
 use crate::rows::merge::{Document, Sourced};
-use crate::sink::query::{Field, Filter, Ordering, Query, Test, plan, words};
+use crate::sink::query::{Field, Filter, Ordering, Query, Test, plan};
 use futures_util::future::BoxFuture;
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_platform::xid;
@@ -79,6 +84,7 @@ macro_rules! sink_conformance {
             pages_hold_each_document_once
             documents_are_found_by_their_words
             documents_are_found_by_the_beginnings_of_words
+            searches_follow_unicode
             groups_have_aggregates
             a_restriction_hides_other_documents
             sums_are_exact_or_refused
@@ -510,89 +516,5 @@ pub async fn pages_hold_each_document_once(make: Make) {
             }
         }
         assert_eq!(observed.join(" "), all, "{order}");
-    }
-}
-
-/// All search terms must match, in any script.
-pub async fn documents_are_found_by_their_words(make: Make) {
-    let sink = make(definition()).await;
-    let thing = |key: &str, name: &str, note: &str| {
-        set(key, 1, &[("name", text(name)), ("note", text(note))])
-    };
-    applied(
-        &*sink,
-        &[
-            thing("1", "Bob", "It is a small blue boat"),
-            thing("2", "张伟", "这是一个测试"),
-            thing("3", "ユキ", "東京タワーへ行く"),
-            thing("4", "is", "BLUE"),
-            thing("5", "gone", "blue"),
-            deleted("5", 2),
-        ],
-    )
-    .await;
-    applied(&*sink, &[set("4", 2, &[("note", text("green"))])]).await;
-    // Write new and changed rows together with rows whose words stay the same.
-    let sized = |version, size| set("1", version, &[("size", Value::Integer(size))]);
-    applied(&*sink, &[thing("0", "ann", "yellow"), thing("01", "ann", "orange"), sized(2, 5)])
-        .await;
-    applied(&*sink, &[set("0", 2, &[("note", text("purple"))]), sized(3, 6)]).await;
-    for (wanted, expected) in [
-        ("blue", "1"),
-        ("is", "1 4"),
-        ("bob small", "1"),
-        ("bob green", ""),
-        ("测试", "2"),
-        ("张", "2"),
-        ("東京", "3"),
-        ("タワー ユキ", "3"),
-        ("京東", ""),
-        ("green", "4"),
-        ("ann", "0 01"),
-        ("orange", "01"),
-        ("purple", "0"),
-        ("yellow", ""),
-        // The operators of search engines are treated as plain text.
-        ("+blue -", "1"),
-        ("\"blue* (boat", "1"),
-    ] {
-        let filter = Filter { tests: Vec::new(), words: words(wanted, &definition()) };
-        let plan = plan(&definition(), &filter, &[]).unwrap();
-        let found = sink.find(&Query { filter, plan, after: None, limit: 10 }).await.unwrap();
-        assert_eq!(keys(&found), expected, "{wanted}");
-    }
-}
-
-/// Prefix matching applies only to views with `loose`.
-pub async fn documents_are_found_by_the_beginnings_of_words(make: Make) {
-    let loose = Arc::new(Definition { loose: true, ..(*definition()).clone() });
-    let sink = make(loose.clone()).await;
-    let thing = |key: &str, name: &str, note: &str| {
-        set(key, 1, &[("name", text(name)), ("note", text(note))])
-    };
-    applied(
-        &*sink,
-        &[
-            thing("1", "Beyoncé", "Conférence in Łódź"),
-            thing("2", "Bey", "A concert"),
-            thing("3", "東京タワー", "Über Rock'n'Roll"),
-        ],
-    )
-    .await;
-    for (wanted, expected) in [
-        ("beyonce", "1"),
-        ("BEY", "1 2"),
-        ("con", "1 2"),
-        ("con bey lodz", "1"),
-        ("éy", ""),
-        ("b", "1 2"),
-        ("u roll", "3"),
-        ("タワー", "3"),
-        ("beyonces", ""),
-    ] {
-        let filter = Filter { tests: Vec::new(), words: words(wanted, &loose) };
-        let plan = plan(&loose, &filter, &[]).unwrap();
-        let found = sink.find(&Query { filter, plan, after: None, limit: 10 }).await.unwrap();
-        assert_eq!(keys(&found), expected, "{wanted}");
     }
 }

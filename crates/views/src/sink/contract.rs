@@ -100,6 +100,11 @@ pub trait SinkFactory: Send + Sync + 'static {
         generation: u32,
         definition: Arc<Definition>,
     ) -> Arc<dyn Sink>;
+
+    /// Whether its sinks index the search columns.
+    fn has_search(&self) -> bool {
+        true
+    }
 }
 
 /// Stores the rows of one generation of a view.

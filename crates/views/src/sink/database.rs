@@ -19,13 +19,13 @@ use super::{Documents, Groups, Offset, Read, Sink, SinkError, SourceIndex, Writt
 use crate::catalog::{OFFSET_KEY, OFFSETS};
 use crate::collection::documents;
 use crate::definition::value::{Kind, Value};
-use crate::definition::{Definition, KEY};
+use crate::definition::{Definition, KEY, search};
 use crate::offload::offload;
 use crate::rows::merge::Document;
 use crate::sink::query::{Branch, Field, Filter, GroupQuery, Index, Ordering, Query, Test};
 use async_trait::async_trait;
 use pagination::CursorKey;
-use quokka_core::{EntityType, Partition, ShardId};
+use quokka_core::{CollectTree, EntityType, Partition, ShardId};
 use quokka_storage::store::table::{name, number, text};
 use quokka_storage::store::{Cells, Dialect, Sql, SqlStore, StoreError};
 use sea_query::extension::mysql::{IndexHintScope, MySqlSelectStatementExt as _};
@@ -33,7 +33,7 @@ use sea_query::{
     Condition, Expr, ExprTrait, OnConflict, Order, Query as Statement, SelectStatement,
     Value as SqlValue,
 };
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// The most bytes of rows that are read at once.
@@ -164,21 +164,23 @@ impl Database {
         };
         let all =
             self.restrictions.iter().map(any).fold(self.passes(&filter.tests), Condition::add);
-        match (&filter.words, self.store.dialect()) {
-            (None, _) => all,
-            (Some(words), Dialect::Sqlite) => {
+        let Some(terms) = &filter.words else { return all };
+        let tokens: BTreeSet<&str> = search::split(terms).collect_tree();
+        let has_tokens = match self.store.dialect() {
+            Dialect::Sqlite => {
                 let index = self.words_index();
                 let found = format!("{ROW} IN (SELECT rowid FROM {index} WHERE {index} MATCH ?)");
-                all.add(Expr::cust_with_values(found, [words.join(" ")]))
+                Expr::cust_with_values(found, [Vec::from_iter(tokens).join(" ")])
             }
-            (Some(words), Dialect::MySql | Dialect::MariaDb) => {
-                let words: Vec<String> = words.iter().map(|word| format!("+{word}")).collect();
-                all.add(Expr::cust_with_values(
-                    format!("MATCH ({WORDS}) AGAINST (? IN BOOLEAN MODE)"),
-                    [words.join(" ")],
-                ))
+            Dialect::MySql | Dialect::MariaDb => {
+                let required = Vec::from_iter(tokens.iter().map(|token| format!("+{token}")));
+                let found = format!("MATCH ({WORDS}) AGAINST (? IN BOOLEAN MODE)");
+                Expr::cust_with_values(found, [required.join(" ")])
             }
-        }
+        };
+        // The engines' own phrase searches would ignore the commas between phrases.
+        let has_phrase = |it| Expr::cust_with_values(format!("INSTR({WORDS}, ?) > 0"), [it]);
+        search::phrases(terms).map(has_phrase).fold(all.add(has_tokens), Condition::add)
     }
 
     /// The condition for the rows after a cursor.

@@ -39,6 +39,7 @@ const ID_MAX: usize = 512;
 const DELETED: &str = "_deleted";
 const ORIGIN: &str = "_origin";
 const WORDS: &str = "_words";
+const PHRASES: &str = "_phrases";
 /// Times as microseconds, since the server's own have milliseconds.
 const EXACT: &str = "_exact";
 /// The offsets of the view and of its source index are stored in separate documents. No row may

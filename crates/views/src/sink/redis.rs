@@ -90,6 +90,10 @@ impl SinkFactory for Redis {
             definition,
         })
     }
+
+    fn has_search(&self) -> bool {
+        false
+    }
 }
 
 struct RedisSink {

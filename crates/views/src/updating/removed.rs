@@ -47,7 +47,7 @@ impl Views {
     }
 
     /// Whether a view is computed from events, and some of them were dropped.
-    pub(super) fn lacks_events(&self, view: &EntityType, definition: &Definition) -> bool {
+    pub(crate) fn lacks_events(&self, view: &EntityType, definition: &Definition) -> bool {
         let catalog = self.0.parts.tail.log().catalog();
         documents::type_of(view.as_str()).is_none()
             && definition.from.iter().any(|it| catalog.has_dropped(&EntityType::trusted(it)))

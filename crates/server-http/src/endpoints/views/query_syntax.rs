@@ -426,7 +426,7 @@ fn searched_words(text: &str, definition: &Definition) -> Result<Vec<String>, Pr
     }
     let words = query::words(text, definition)
         .ok_or_else(|| Problem::invalid_query("q", "q contains no words"))?;
-    at_most("q", words.len(), WORDS_MAX, "words")?;
+    at_most("q", quokka_views::definition::search::split(&words).count(), WORDS_MAX, "words")?;
     Ok(words)
 }
 

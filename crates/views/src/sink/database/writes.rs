@@ -185,7 +185,8 @@ impl Database {
         let origin = encode_origin(document);
         let first = [text(&document.key), text(&origin), SqlValue::Bool(Some(!document.exists()))];
         let terms = || Vec::from_iter(document.search_terms(&self.definition));
-        let words = self.has_words().then(|| text(&terms().join(" ")));
+        // Commas keep a search for a phrase from matching the ends of two others.
+        let words = self.has_words().then(|| text(&terms().join(",")));
         let columns = document.values.iter().map(sql).chain([number(document.revision)]);
         let values = Vec::from_iter(first.into_iter().chain(words).chain(columns));
         let elements = Vec::from_iter(self.element_tables().flat_map(|it| it.entries(document)));

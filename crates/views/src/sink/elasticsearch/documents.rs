@@ -1,17 +1,18 @@
 //! The index mappings, and the encoding of rows as documents.
 
 use super::long_texts::{self, COMPARED_MAX};
-use super::{DELETED, EXACT, OFFSETS, ORIGIN, SearchSink, WORDS};
-use crate::definition::KEY;
+use super::{DELETED, EXACT, OFFSETS, ORIGIN, PHRASES, SearchSink, WORDS};
 use crate::definition::value::{Kind, Value};
+use crate::definition::{KEY, search};
 use crate::rows::merge::{Document, Origin};
 use crate::sink::Contribution;
 use crate::sink::contract::encode_origin;
+use quokka_core::CollectTree;
 use quokka_core::json::write_string;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A document in a response.
 #[derive(Deserialize)]
@@ -56,6 +57,7 @@ impl SearchSink {
             (ORIGIN.to_owned(), text(false)),
             (OFFSETS.to_owned(), json!({ "type": "object", "enabled": false })),
             (WORDS.to_owned(), text(true)),
+            (PHRASES.to_owned(), json!({ "type": "text", "analyzer": "whitespace" })),
         ]);
         let mut times = BTreeMap::new();
         for (name, kind) in &self.definition.columns {
@@ -84,7 +86,12 @@ impl SearchSink {
         out.push_str(&format!(",\"{DELETED}\":{},\"{ORIGIN}\":", !document.exists()));
         write_string(&mut out, &origin);
         let columns = || self.definition.columns.keys().zip(&document.values);
-        let mut words = document.search_terms(&self.definition);
+        let terms = document.search_terms(&self.definition);
+        // The mapping of an index with the legacy tokenizer may lack this field.
+        if let phrases @ [_, ..] = &Vec::from_iter(search::phrases(&terms))[..] {
+            out.push_str(&format!(",\"{PHRASES}\":{}", json!(phrases)));
+        }
+        let mut words: BTreeSet<String> = search::split(&terms).map(str::to_owned).collect_tree();
         words.extend(source_terms(document));
         let mut times = BTreeMap::new();
         for (name, value) in columns() {

@@ -1,6 +1,6 @@
 //! Translates queries to the Elasticsearch query DSL.
 
-use super::{DELETED, EXACT, SearchSink, WORDS, long_texts};
+use super::{DELETED, EXACT, PHRASES, SearchSink, WORDS, long_texts};
 use crate::definition::value::{Kind, Value};
 use crate::sink::query::{Field, Filter, Ordering, Test};
 use serde_json::{Value as Json, json};
@@ -88,6 +88,7 @@ impl SearchSink {
             Some(start) => {
                 json!({ "range": { WORDS: { "gte": start, "lt": format!("{start}g") } } })
             }
+            None if word.contains(' ') => json!({ "match_phrase": { PHRASES: word } }),
             None => json!({ "term": { WORDS: word } }),
         }));
         all
