@@ -454,7 +454,7 @@ async fn a_new_tokenizer_does_not_replace_the_rows_of_dropped_events() {
     until_dropped(&server, 2).await;
     server.stop();
     let as_legacy = "UPDATE quokka_views SET definition = json_remove(definition, '$.tokenizer')";
-    assert!(execute(&db, as_legacy).await);
+    assert_eq!(execute(&db, as_legacy).await, 2);
 
     let server = on(&code, &db).start();
     let node = Api::at(&server.base);

@@ -5,6 +5,7 @@
 
 mod fold;
 mod legacy;
+mod properties;
 mod segment;
 #[cfg(test)]
 mod tests;

@@ -25,7 +25,7 @@ pub use groups::{
 };
 pub use search::{
     documents_are_found_by_the_beginnings_of_words, documents_are_found_by_their_words,
-    searches_follow_unicode,
+    loose_searches_follow_unicode, searches_follow_unicode,
 };
 pub use sources::the_source_index_finds_the_rows_of_an_entity;
 
@@ -85,6 +85,7 @@ macro_rules! sink_conformance {
             documents_are_found_by_their_words
             documents_are_found_by_the_beginnings_of_words
             searches_follow_unicode
+            loose_searches_follow_unicode
             groups_have_aggregates
             a_restriction_hides_other_documents
             sums_are_exact_or_refused

@@ -1,39 +1,46 @@
 //! Folds text by NFKC_Casefold, which unifies case, wide and narrow forms, ligatures and composed
 //! letters. The invisible characters that it would remove are gone already.
 
+use super::properties::{CHANGES_CASE, is_mark};
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
-use icu_properties::CodePointSetData;
-use icu_properties::props::ChangesWhenCasefolded;
+use std::borrow::Cow;
 
 /// With `is_loose`, it also removes accents and optional marks, and transliterates special letters.
-pub(super) fn fold(text: &str, is_loose: bool) -> String {
-    if text.is_ascii() {
-        return text.to_ascii_lowercase();
+pub(super) fn fold(text: &str, is_loose: bool) -> Cow<'_, str> {
+    if text.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
+        return text.into();
+    } else if text.is_ascii() {
+        return text.to_ascii_lowercase().into();
     }
-    let changes = CodePointSetData::new::<ChangesWhenCasefolded>();
+    let normalized = match is_loose {
+        true => DecomposingNormalizerBorrowed::new_nfkd().normalize(text),
+        false => ComposingNormalizerBorrowed::new_nfkc().normalize(text),
+    };
     let mut folded = String::with_capacity(text.len());
-    for character in DecomposingNormalizerBorrowed::new_nfkd().normalize(text).chars() {
+    for character in normalized.chars().filter(|it| !(is_loose && is_optional(*it))) {
         if character.is_ascii() {
             folded.push(character.to_ascii_lowercase());
-        } else if is_loose && is_optional(character) {
-            continue;
-        } else if changes.contains(character) {
+        } else if !CHANGES_CASE.contains(character) {
+            push(&mut folded, character, is_loose);
+        } else {
             // The standard library has no case folding. By way of upper case, ß becomes ss and ς
             // becomes σ. Cherokee folds to upper case.
             for upper in character.to_lowercase().flat_map(char::to_uppercase) {
-                match changes.contains(upper) {
+                match CHANGES_CASE.contains(upper) {
                     true => upper.to_lowercase().for_each(|it| push(&mut folded, it, is_loose)),
-                    false => folded.push(upper),
+                    false => push(&mut folded, upper, is_loose),
                 }
             }
-        } else {
-            push(&mut folded, character, is_loose);
         }
     }
-    if folded.is_ascii() {
-        return folded;
+    // A change of case can leave a letter and a mark that compose.
+    if !folded.is_ascii()
+        && (is_loose || folded != normalized)
+        && let Cow::Owned(composed) = ComposingNormalizerBorrowed::new_nfc().normalize(&folded)
+    {
+        return composed.into();
     }
-    ComposingNormalizerBorrowed::new_nfc().normalize(&folded).into_owned()
+    folded.into()
 }
 
 fn push(folded: &mut String, letter: char, is_loose: bool) {
@@ -68,9 +75,7 @@ fn is_optional(character: char) -> bool {
             true
         }
         // Hebrew, Arabic and Syriac.
-        '\u{591}'..='\u{74a}' | '\u{897}'..='\u{8ff}' | '\u{fb1e}' => {
-            super::segment::is_mark(character)
-        }
+        '\u{591}'..='\u{74a}' | '\u{897}'..='\u{8ff}' | '\u{fb1e}' => is_mark(character),
         _ => false,
     }
 }

@@ -5,7 +5,8 @@
 //! The phrase of any substring is then a part of that phrase.
 
 use super::fold::fold;
-use super::segment::{Piece, is_mark, is_unspaced, pieces, visible};
+use super::properties::{is_of_word, is_unspaced};
+use super::segment::{Piece, pieces, visible};
 use super::token::{self, Tokens, beginning, plain};
 use unicode_segmentation::UnicodeSegmentation;
 
@@ -71,14 +72,14 @@ pub(super) fn terms(text: &str, is_loose: bool) -> Vec<String> {
 }
 
 fn as_turkish(word: &str) -> String {
-    let composed = icu_normalizer::ComposingNormalizerBorrowed::new_nfc().normalize(word);
-    composed.replace('I', "ı")
+    // An I with a combining dot is an İ.
+    word.replace("I\u{307}", "İ").replace('I', "ı")
 }
 
 /// Visits a folded word. Folding can leave several, as of `½`, or none.
 fn each_word(word: &str, is_loose: bool, visit: impl FnMut(&str)) {
     let folded = fold(word, is_loose);
-    if word.is_ascii() || folded.chars().all(|it| it.is_alphabetic() || is_mark(it)) {
+    if word.is_ascii() || folded.chars().all(is_of_word) {
         Some(&*folded).filter(|it| !it.is_empty()).into_iter().for_each(visit);
     } else {
         visible(&folded).unicode_words().for_each(visit);
@@ -88,7 +89,7 @@ fn each_word(word: &str, is_loose: bool, visit: impl FnMut(&str)) {
 /// Visits the parts of a folded run between its punctuation.
 fn each_run(run: &str, is_loose: bool, visit: impl FnMut(&str)) {
     let folded = fold(run, is_loose);
-    let parts = folded.split(|it: char| !it.is_alphanumeric() && !is_mark(it));
+    let parts = folded.split(|it| !is_of_word(it));
     parts.filter(|part| part.contains(is_unspaced)).for_each(visit);
 }
 

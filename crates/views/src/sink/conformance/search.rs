@@ -99,31 +99,38 @@ pub async fn documents_are_found_by_the_beginnings_of_words(make: Make) {
 
 /// In particular, the characters of a script without spaces must be adjacent, in one column.
 pub async fn searches_follow_unicode(make: Make) {
-    for loose in [false, true] {
-        let definition = searched(Tokenizer::Unicode, loose);
-        let sink = make(definition.clone()).await;
-        let things = [
-            thing("1", "東京都の天気", "ข้าวผัด"),
-            thing("2", "東京と京都", "ข่าวเช้า"),
-            thing("3", "東京", "京都"),
-            thing("4", "L’hôtel Straße", "第1章と3章"),
-            thing("5", "ああああ", "ああ、あい"),
-            thing("6", "あああ", "第3章"),
-        ];
-        applied(&*sink, &things).await;
-        for (wanted, expected) in [
-            ("東京都", "1"),
-            ("東京 京都", "1 2 3"),
-            ("京都の天気 ข้าว", "1"),
-            ("京都の天気 ข่าว", ""),
-            ("ああああ", "5"),
-            ("ああい", ""),
-            ("第3章", "6"),
-            ("3章", "4 6"),
-            ("hôtel STRASSE", "4"),
-            ("hot", if loose { "4" } else { "" }),
-        ] {
-            assert_eq!(found(&*sink, &definition, wanted).await, expected, "{wanted}");
-        }
+    follow_unicode(make, false).await;
+}
+
+/// The same, with prefixes.
+pub async fn loose_searches_follow_unicode(make: Make) {
+    follow_unicode(make, true).await;
+}
+
+async fn follow_unicode(make: Make, loose: bool) {
+    let definition = searched(Tokenizer::Unicode, loose);
+    let sink = make(definition.clone()).await;
+    let things = [
+        thing("1", "東京都の天気", "ข้าวผัด"),
+        thing("2", "東京と京都", "ข่าวเช้า"),
+        thing("3", "東京", "京都"),
+        thing("4", "L’hôtel Straße", "第1章と3章"),
+        thing("5", "ああああ", "ああ、あい"),
+        thing("6", "あああ", "第3章"),
+    ];
+    applied(&*sink, &things).await;
+    for (wanted, expected) in [
+        ("東京都", "1"),
+        ("東京 京都", "1 2 3"),
+        ("京都の天気 ข้าว", "1"),
+        ("京都の天気 ข่าว", ""),
+        ("ああああ", "5"),
+        ("ああい", ""),
+        ("第3章", "6"),
+        ("3章", "4 6"),
+        ("hôtel STRASSE", "4"),
+        ("hot", if loose { "4" } else { "" }),
+    ] {
+        assert_eq!(found(&*sink, &definition, wanted).await, expected, "{wanted}");
     }
 }
