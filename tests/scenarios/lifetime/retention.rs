@@ -444,7 +444,8 @@ async fn incomplete_bundle_after(old_event: u64) {
 async fn a_new_tokenizer_does_not_replace_the_rows_of_dropped_events() {
     let code = Code::new(&format!("export const query = {{ search: ['name'] }}; {AT_ONCE}"));
     let view = "export default { from: ['user'], columns: { name: 'string' }, search: ['name'], \
-        partial: true, map: ({ version, state }) => ({ key: `v${version}`, set: { name: state.name } }) };";
+        partial: true, \
+        map: ({ version, state }) => ({ key: `v${version}`, set: { name: state.name } }) };";
     code.write("views/names.js", view);
     let db = TestDb::sqlite().unwrap();
     let server = on(&code, &db).start();

@@ -61,8 +61,9 @@ fn letters_are_folded_by_nfkc_casefold() {
             if folded.is_empty() {
                 assert_eq!(terms(&format!("a{character}b")), terms("ab"), "{line}");
             } else if character.is_alphabetic() && folded.chars().all(char::is_alphabetic) {
-                let found = terms(&character.to_string());
-                assert_eq!(found, terms(&folded), "{line}");
+                // A mark needs a letter before it.
+                let found = terms(&format!("q{character}"));
+                assert_eq!(found, terms(&format!("q{folded}")), "{line}");
                 let other = folded_by_terms.entry(found).or_insert_with(|| folded.clone());
                 assert_eq!(*other, folded, "different letters stay different: {line}");
             }

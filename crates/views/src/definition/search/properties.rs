@@ -71,3 +71,11 @@ pub(super) fn is_of_word(character: char) -> bool {
 pub(super) fn is_mark(character: char) -> bool {
     GeneralCategoryGroup::Mark.contains(CodePointMapData::<GeneralCategory>::new().get(character))
 }
+
+/// Whether a character is typed in place of an apostrophe.
+pub(super) fn is_apostrophe(character: char) -> bool {
+    matches!(
+        character,
+        '`' | '´' | 'ʹ' | 'ʻ' | 'ʼ' | 'ʽ' | '׳' | '‘' | '’' | '‛' | '′' | '＇' | '｀'
+    )
+}

@@ -3,7 +3,7 @@
 //! In scripts without spaces, only a dictionary could find the words. Their text stays in one
 //! piece, in which any substring can be found.
 
-use super::properties::{INVISIBLE, is_mark, is_of_word, is_unspaced};
+use super::properties::{INVISIBLE, is_apostrophe, is_mark, is_of_word, is_unspaced};
 use icu_normalizer::ComposingNormalizerBorrowed;
 use std::borrow::Cow;
 use unicode_segmentation::UnicodeSegmentation;
@@ -22,9 +22,7 @@ pub(super) fn visible(text: &str) -> Cow<'_, str> {
         return text.into();
     }
     let shown = |character| match character {
-        '`' | '´' | 'ʹ' | 'ʻ' | 'ʼ' | 'ʽ' | '׳' | '‘' | '’' | '‛' | '′' | '＇' | '｀' => {
-            Some('\'')
-        }
+        _ if is_apostrophe(character) => Some('\''),
         // Hebrew abbreviations are typed with either.
         '״' => Some('"'),
         _ => (!INVISIBLE.contains(character)).then_some(character),

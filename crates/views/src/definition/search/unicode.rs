@@ -5,7 +5,7 @@
 //! The phrase of any substring is then a part of that phrase.
 
 use super::fold::fold;
-use super::properties::{is_of_word, is_unspaced};
+use super::properties::{is_apostrophe, is_of_word, is_unspaced};
 use super::segment::{Piece, pieces, visible};
 use super::token::{self, Tokens, beginning, plain};
 use unicode_segmentation::UnicodeSegmentation;
@@ -79,7 +79,7 @@ fn as_turkish(word: &str) -> String {
 /// Visits a folded word. Folding can leave several, as of `½`, or none.
 fn each_word(word: &str, is_loose: bool, visit: impl FnMut(&str)) {
     let folded = fold(word, is_loose);
-    if word.is_ascii() || folded.chars().all(is_of_word) {
+    if word.is_ascii() || folded.chars().all(|it| is_of_word(it) && !is_apostrophe(it)) {
         Some(&*folded).filter(|it| !it.is_empty()).into_iter().for_each(visit);
     } else {
         visible(&folded).unicode_words().for_each(visit);
