@@ -96,7 +96,7 @@ pub(crate) fn score(text: &str, wanted: &[String], matching: Matching) -> f64 {
     let Tokens { single, phrases, length } = tokens(text, matching);
     let points = |count: usize| 1.0 + (count as f64 / length.max(1) as f64).min(1.0);
     let of_term = |term: &String| {
-        let whole = term.trim_end_matches('*');
+        let whole = term.strip_suffix('*').unwrap_or(term);
         let count = match single.iter().filter(|token| *token == whole).count() {
             0 if whole == term => phrases.iter().map(|phrase| phrase.matches(whole).count()).sum(),
             count => count,

@@ -166,20 +166,22 @@ impl Database {
             self.restrictions.iter().map(any).fold(self.passes(&filter.tests), Condition::add);
         let Some(terms) = &filter.words else { return all };
         let tokens: BTreeSet<&str> = search::split(terms).collect_tree();
-        let has_tokens = match self.store.dialect() {
+        let (has_tokens, text) = match self.store.dialect() {
             Dialect::Sqlite => {
                 let index = self.words_index();
                 let found = format!("{ROW} IN (SELECT rowid FROM {index} WHERE {index} MATCH ?)");
-                Expr::cust_with_values(found, [Vec::from_iter(tokens).join(" ")])
+                (Expr::cust_with_values(found, [Vec::from_iter(tokens).join(" ")]), WORDS.into())
             }
             Dialect::MySql | Dialect::MariaDb => {
                 let required = Vec::from_iter(tokens.iter().map(|token| format!("+{token}")));
                 let found = format!("MATCH ({WORDS}) AGAINST (? IN BOOLEAN MODE)");
-                Expr::cust_with_values(found, [required.join(" ")])
+                // Bytes are searched faster than text with a collation.
+                let bytes = format!("CAST({WORDS} AS BINARY)");
+                (Expr::cust_with_values(found, [required.join(" ")]), bytes)
             }
         };
         // The engines' own phrase searches would ignore the commas between phrases.
-        let has_phrase = |it| Expr::cust_with_values(format!("INSTR({WORDS}, ?) > 0"), [it]);
+        let has_phrase = |it| Expr::cust_with_values(format!("INSTR({text}, ?) > 0"), [it]);
         search::phrases(terms).map(has_phrase).fold(all.add(has_tokens), Condition::add)
     }
 

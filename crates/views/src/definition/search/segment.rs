@@ -33,13 +33,15 @@ pub(super) fn visible(text: &str) -> Cow<'_, str> {
 }
 
 pub(super) fn pieces(text: &str) -> Vec<Piece<'_>> {
+    if text.is_ascii() {
+        return text.unicode_words().map(Piece::Word).collect();
+    }
     let (mut pieces, mut at) = (Vec::new(), 0);
     // Where the text without gaps begins that ends at `at`, and whether it is a run.
     let (mut start, mut is_run) = (0, false);
     while at < text.len() {
         let spaced = &text[at..];
-        let length = if spaced.is_ascii() { None } else { spaced.find(is_unspaced) };
-        let spaced = &spaced[..length.unwrap_or(spaced.len())];
+        let spaced = &spaced[..spaced.find(is_unspaced).unwrap_or(spaced.len())];
         let (offset, end) = (at, at + spaced.len());
         for (from, word) in words(spaced).into_iter().chain([(spaced.len(), "")]) {
             if offset + from > at {
@@ -59,9 +61,6 @@ pub(super) fn pieces(text: &str) -> Vec<Piece<'_>> {
 
 /// The words of text in scripts with spaces, with their offsets.
 fn words(text: &str) -> Vec<(usize, &str)> {
-    if text.is_ascii() {
-        return text.unicode_word_indices().collect();
-    }
     let nfkc = ComposingNormalizerBorrowed::new_nfkc();
     let is_word = |(_, segment): &(usize, &str)| {
         segment.contains(|it| is_of_word(it) && !is_mark(it))

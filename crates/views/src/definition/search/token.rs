@@ -19,14 +19,13 @@ pub(super) struct Tokens {
 
 /// Appends a token. Tokens with different tags never match each other, even as prefixes.
 pub(super) fn write(out: &mut String, tag: char, bytes: &[u8]) {
-    out.reserve(1 + 2 * bytes.len());
     out.push(tag);
     HEXLOWER.encode_append(bytes, out);
 }
 
 /// Encodes a whole word.
 pub(super) fn plain(word: &str) -> String {
-    let mut token = String::new();
+    let mut token = String::with_capacity(1 + 2 * word.len().min(BYTES_MAX));
     if word.len() <= BYTES_MAX {
         write(&mut token, 'w', word.as_bytes());
     } else {

@@ -16,13 +16,16 @@ const PARTS_MAX: usize = 3;
 
 pub(super) fn tokens(text: &str, is_loose: bool) -> Tokens {
     let (mut tokens, encode) = (Tokens::default(), if is_loose { beginning } else { plain });
+    // Most texts have neither, which saves a search of each word.
+    let shown = visible(text);
+    let (has_apostrophe, has_capital_i) = (shown.contains('\''), shown.contains('I'));
     let add_word = |single: &mut Vec<String>, word: &str| {
         single.push(encode(word));
-        if word.contains('\'') {
+        if has_apostrophe && word.contains('\'') {
             single.extend(parts(word).iter().map(|part| encode(part)));
         }
     };
-    for piece in pieces(&visible(text)) {
+    for piece in pieces(&shown) {
         match piece {
             Piece::Word(word) => {
                 each_word(word, is_loose, |word| {
@@ -30,7 +33,7 @@ pub(super) fn tokens(text: &str, is_loose: bool) -> Tokens {
                     tokens.length += 1;
                 });
                 // The language is unknown, and in Turkish the lower case of I is ı.
-                if !is_loose && word.contains('I') {
+                if has_capital_i && !is_loose && word.contains('I') {
                     each_word(&as_turkish(word), false, |it| add_word(&mut tokens.single, it));
                 }
             }
@@ -77,12 +80,12 @@ fn as_turkish(word: &str) -> String {
 }
 
 /// Visits a folded word. Folding can leave several, as of `½`, or none.
-fn each_word(word: &str, is_loose: bool, visit: impl FnMut(&str)) {
+fn each_word(word: &str, is_loose: bool, mut visit: impl FnMut(&str)) {
     let folded = fold(word, is_loose);
-    if word.is_ascii() || folded.chars().all(|it| is_of_word(it) && !is_apostrophe(it)) {
-        Some(&*folded).filter(|it| !it.is_empty()).into_iter().for_each(visit);
-    } else {
+    if !word.is_ascii() && folded.contains(|it| !is_of_word(it) || is_apostrophe(it)) {
         visible(&folded).unicode_words().for_each(visit);
+    } else if !folded.is_empty() {
+        visit(&folded);
     }
 }
 
@@ -102,7 +105,7 @@ fn parts(word: &str) -> Vec<String> {
 
 /// The bigrams of a run, or `None` if it is a single character.
 fn phrase(run: &str) -> Option<String> {
-    let (mut phrase, mut before) = (String::new(), None);
+    let (mut phrase, mut before) = (String::with_capacity(5 * run.len()), None);
     for (at, character) in run.char_indices() {
         let is_unspaced = is_unspaced(character);
         if let Some((start, was_unspaced)) = before.replace((at, is_unspaced)) {
