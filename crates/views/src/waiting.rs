@@ -6,7 +6,7 @@
 use super::catalog::{Generation, GenerationStatus};
 use super::owners::ProgressRequest;
 use super::sink::{Sink, SinkError};
-use super::update_task::Progress;
+use super::update_task::{Progress, UpdateTask};
 use super::updating::updater::{known_heads, types_of};
 use super::views::{LiveView, Views};
 use futures_util::future::join_all;
@@ -15,7 +15,7 @@ use quokka_storage::store::StoreError;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// How often a waiter polls the offsets of a view that another node updates.
 const READ_EVERY: Duration = Duration::from_millis(200);
@@ -148,8 +148,8 @@ impl Views {
         }
     }
 
-    /// Waits for at most `wait_max` until no events are `missing` in a generation. Returns `None`
-    /// if this node does not update it.
+    /// Waits for at most `wait_max` until no events are `missing` in a generation, or until it is
+    /// replaced. Returns `None` if this node does not update it.
     async fn wait_here(
         &self,
         generation: &(EntityType, u32),
@@ -159,11 +159,18 @@ impl Views {
         wait_max: Duration,
     ) -> Option<Result<(), Behind>> {
         let is_there = |it: &Progress| it.reached.as_ref().is_some_and(|it| missing(it) == 0);
-        let mut progress = self.update_tasks().get(generation)?.awaited_progress(is_there);
+        let subscribe =
+            |task: &UpdateTask| (task.awaited_progress(is_there), task.status.subscribe());
+        let (mut progress, mut status) = self.update_tasks().get(generation).map(subscribe)?;
         self.refresh_log(wanted, until).await;
         let until = until.min(Instant::now() + wait_max);
-        if let Ok(Ok(_)) = timeout_at(until, progress.wait_for(is_there)).await {
-            return Some(Ok(()));
+        tokio::select! {
+            biased;
+            reached = progress.wait_for(is_there) => if reached.is_ok() {
+                return Some(Ok(()));
+            },
+            _ = status.wait_for(|status| *status == GenerationStatus::Old) => {}
+            () = sleep_until(until) => {}
         }
         let events = missing(progress.borrow().reached.as_deref().unwrap_or(&Offsets::new()));
         Some(Err(Behind { events }))
@@ -186,6 +193,10 @@ impl Views {
         let events = missing_events(view.own_positions(wanted), &reached);
         if events == 0 {
             return Ok(());
+        }
+        // The owner may have switched to the next generation.
+        if view.building.is_some() {
+            self.0.refresh_now.notify_one();
         }
         sleep(READ_EVERY).await;
         Err(Behind { events })

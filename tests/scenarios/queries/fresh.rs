@@ -31,6 +31,28 @@ async fn fresh_reads_a_query_with_now_includes_the_writes_of_any_node() {
     }
 }
 
+/// The wait is shorter than the time for which an owner can keep another node waiting.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_query_stops_waiting_for_a_generation_that_is_replaced() {
+    let Some(db) = TestDb::on(Engine::MariaDb).await else { return };
+    let code = items(INDEXED);
+    let nodes = Nodes::static_pair(code.on(&db)).await;
+    let apis = Vec::from_iter(nodes.bases().iter().map(|base| Api::at(base)));
+    apis[0].put_items([("a".into(), json!({}))]).await;
+    has(&apis[0].post("admin/views/_item/rebuild", Value::Null).await, 200, "");
+    let query = async |node: &Api, id: &str| {
+        for n in 0.. {
+            node.ok(&format!("item/{id}/put"), json!({"n": n})).await;
+            let path = format!("entities/item?key={id}&min=$now&wait=9s");
+            has(&node.get(&path).await, 200, &format!(r#""n":{n}}}"#));
+            if node.get("views").await.json()["views"][0]["generation"] == 2 {
+                break;
+            }
+        }
+    };
+    tokio::join!(query(&apis[0], "a"), query(&apis[1], "b"));
+}
+
 #[tokio::test]
 async fn min_takes_several_tokens_and_waits_for_each() {
     let (db, code) = (TestDb::sqlite().unwrap(), items(INDEXED));
