@@ -46,7 +46,7 @@ pub(crate) fn expected(definition: &Definition, column: &str) -> String {
         }
         Kind::Number if definition.is_summed(column) => format!("a number below {SUMMED_MAX:e}"),
         Kind::Number => "a number that a 64-bit float holds exactly".into(),
-        Kind::Time => "a time in RFC 3339 or in milliseconds".into(),
+        Kind::Time => "a time in RFC 3339 or in milliseconds (not seconds)".into(),
         kind => kind.expected().into(),
     };
     match of_elements {

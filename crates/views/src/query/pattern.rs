@@ -129,6 +129,14 @@ fn rewrite(text: &str, is_verbose: bool) -> Result<String, String> {
             let group = format!("(?{}", part(text, error.span()));
             unsupported(&group, "such a group or flag is not supported")
         }
+        ast::ErrorKind::RepetitionMissing => {
+            let reason = "a quantifier must follow what it repeats, as in .*, or be escaped";
+            unsupported(text.get(error.span().start.offset..).unwrap_or(text), reason)
+        }
+        ast::ErrorKind::UnsupportedLookAround => {
+            let reason = "look-around is not supported: combine patterns with $and and $not";
+            unsupported(part(text, error.span()), reason)
+        }
         reason => unsupported(part(text, error.span()), reason),
     })?;
     ast::visit(&ast, Rewriter { text, is_verbose, out: String::new(), copied: 0 })
@@ -211,7 +219,7 @@ impl ast::Visitor for Rewriter<'_> {
             Ast::Flags(set) => self.flags(&set.flags),
             Ast::Group(group) => group.flags().map_or(Ok(()), |flags| self.flags(flags)),
             Ast::Repetition(outer) if matches!(*outer.ast, Ast::Repetition(_)) => {
-                self.refuse(&outer.span, "possessive quantifiers are not supported")
+                self.refuse(&outer.span, "possessive quantifiers are not supported; a plus is \\+")
             }
             Ast::ClassBracketed(class) if self.is_verbose => {
                 let text = part(self.text, &class.span).replace(r"\\", "");
@@ -275,6 +283,7 @@ mod tests {
             (r"(a)\1", "", r#""\\1": backreferences"#),
             ("a(?=b)", "", r#""(?=": look-around"#),
             ("(?<!a)b", "", r#""(?<!": look-around"#),
+            ("*a", "", r#""*a": a quantifier"#),
             ("(?>a)", "", r#""(?>": such a group"#),
             ("a++", "", r#""a++": possessive"#),
             (r"\Qa\E", "", r#""\\Q": unrecognized escape"#),

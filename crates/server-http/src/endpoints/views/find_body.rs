@@ -154,9 +154,10 @@ fn projection(fields: &Fields, names: Vec<String>) -> Result<Option<Vec<String>>
 
 /// Fails if a path has the syntax of other systems, which would silently select nothing.
 fn check_plain(name: &str) -> Result<(), FieldError> {
-    let is_wildcard = |step| ["*", "$", SCORE].contains(&step);
+    let is_wildcard = |step| ["*", "$"].contains(&step);
     let reason = match name {
         _ if name.starts_with(IN_STATE) => return Ok(()),
+        SCORE => "a score only sorts",
         _ if name.starts_with(['-', '!']) => "fields cannot exclude a field, so list the others",
         _ if name.starts_with([' ', '+']) => "a path has no sign or space before it",
         _ if name.contains('[') || documents::steps(name).any(is_wildcard) => {

@@ -246,7 +246,7 @@ impl Parameters {
                     Problem::invalid_query(
                         "order",
                         "groups can be sorted by the columns in by, by count, and by aggregates \
-                         such as sum.price",
+                         such as sum.price. min is an aggregate, unless it is $now or a token",
                     )
                 })?)
             };

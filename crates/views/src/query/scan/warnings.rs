@@ -58,6 +58,17 @@ fn names(types: Types) -> String {
     Vec::from_iter(present.map(|(_, name)| name)).join(" and ")
 }
 
+/// What the caller may have meant by the name of a field that does not exist.
+fn hint(name: &str) -> &'static str {
+    match name {
+        "now" => "; to wait for earlier writes, use min=$now",
+        "total" | "page" | "fields" => "; POST /v1/find has offset, total and fields",
+        "loose" => "; loose is an option of the type's query export",
+        _ if name.contains(':') => "; the periods are hour, day, week, month and year",
+        _ => "",
+    }
+}
+
 /// The types in each virtual column.
 pub(super) struct Observed(Vec<Types>);
 
@@ -172,11 +183,12 @@ impl Observed {
         }
         let in_seconds = fields.paths().iter().zip(&self.0).filter(|(_, it)| *it & SECONDS != 0);
         let message = |name: &str| {
-            format!("{name} has numbers that are probably seconds, but a time counts milliseconds")
+            format!("{name} has numbers that are probably seconds: store times in milliseconds")
         };
         all.extend(in_seconds.map(|(it, _)| Warning::new(Cause::UnfitValues, &it.name, message)));
         let unknown = fields.paths().iter().zip(&self.0).filter(|(_, types)| **types == 0);
-        let message = |name: &str| format!("no scanned document has the field {name}");
+        let message =
+            |name: &str| format!("no scanned document has the field {name}{}", hint(name));
         all.extend(unknown.map(|(it, _)| Warning::new(Cause::UnknownField, &it.name, message)));
         all
     }
