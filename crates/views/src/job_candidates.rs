@@ -12,8 +12,8 @@ use crate::query::branches::Planner;
 use crate::query::fields::Fields;
 use crate::query::predicate::{Conjunction, Predicate};
 use crate::query::warnings_of_view::{unfit_index, unfit_sets};
-use crate::sink::SinkError;
 use crate::sink::query::{Branch, Field, Query, Test};
+use crate::sink::{Sink, SinkError};
 use crate::views::{LiveView, Views};
 use quokka_core::EntityId;
 use quokka_engine::tasks::CandidateRange;
@@ -85,6 +85,11 @@ impl Views {
                 branches.extend(unfit_branches(fields, sets));
             }
             let Some(sink) = view.sink.among(branches) else { return Ok(None) };
+            // Each page would sort the rest again, so the time would grow with their square.
+            let needs_sort = !plan.is_ordered || plan.order.iter().any(|it| it.field != Field::Key);
+            if needs_sort && range.after.is_empty() && self.exceeds_scan_max(&*sink).await? {
+                return Ok(None);
+            }
             let state = view.definition.column(STATE).map(|(column, _)| column);
             let page = sink.find_values(&query(&range), state).await?;
             let keys = Vec::from_iter(page.documents.iter().map(|it| EntityId::trusted(&it.key)));
@@ -97,6 +102,12 @@ impl Views {
             ids.truncate(range.limit);
             Ok(Some(Candidates { ids, are_last }))
         })
+    }
+
+    async fn exceeds_scan_max(&self, sink: &dyn Sink) -> Result<bool, SinkError> {
+        let mut query = Query::all_by_key(self.0.parts.scan_max.max(1));
+        query.plan.order.clear();
+        Ok(sink.cursor_after(&query).await?.is_some())
     }
 
     /// Whether all documents of the view's type are stored in this schema version.

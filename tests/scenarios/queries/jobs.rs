@@ -31,7 +31,7 @@ async fn fill(node: &Api, count: usize) {
 on_each_engine!(a_job_examines_its_matches_and_what_its_index_may_miss, candidates, on_vitess);
 async fn candidates(db: TestDb) {
     let code = items(INDEXED);
-    let server = code.on(&db).start();
+    let server = code.on(&db).set("views.scan_max", "20").start();
     let node = Api::at(&server.base);
     fill(&node, 100).await;
     let unfit = json!({"list": {"owner": ["u1"]}, "other": {"owner": "u9", "n": 0.5}});
@@ -50,6 +50,8 @@ async fn candidates(db: TestDb) {
     let options = json!({"type": "item", "where": {"owner": "u1"}, "run": "delete"});
     has(&node.post("admin/jobs/a?retry=true", options).await, 200, "");
     assert_eq!(counts(&node, "a").await, [104, 13]);
+    // There are too many to sort them by id.
+    assert_eq!(delete(&node, "many", json!({"n": {"$gte": 50}})).await, [104, 38]);
 }
 
 #[tokio::test]
