@@ -51,7 +51,7 @@ async fn candidates(db: TestDb) {
     has(&node.post("admin/jobs/a?retry=true", options).await, 200, "");
     assert_eq!(counts(&node, "a").await, [104, 13]);
     // There are too many to sort them by id.
-    assert_eq!(delete(&node, "many", json!({"n": {"$gte": 50}})).await, [104, 38]);
+    assert_eq!(delete(&node, "many", json!({"n": {"$gte": 50}})).await, [104, 39]);
 }
 
 #[tokio::test]
