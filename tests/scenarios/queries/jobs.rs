@@ -24,7 +24,10 @@ async fn delete(node: &Api, name: &str, filter: Value) -> [u64; 2] {
 }
 
 async fn fill(node: &Api, count: usize) {
-    let state = |n: usize| json!({"owner": format!("u{}", n % 10), "n": n, "tags": [format!("t{}", n % 7)]});
+    let state = |n: usize| {
+        let (owner, tag) = (format!("u{}", n % 10), format!("t{}", n % 7));
+        json!({"owner": owner, "n": n, "tags": [tag]})
+    };
     node.put_items((0..count).map(|n| (format!("i{n}"), state(n)))).await;
 }
 

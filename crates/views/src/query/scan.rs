@@ -407,8 +407,8 @@ impl Scan {
         let (matches, work) = (candidate.meets(&self.condition, None), candidate.work.get());
         if work > WORK_MAX {
             return Err(SinkError::Refused(format!(
-                "the filters examine more than {} MiB of arrays and strings in one document: use fewer, or \
-                 simpler patterns",
+                "the filters examine more than {} MiB of arrays and strings in one document: use \
+                 fewer, or simpler patterns",
                 WORK_MAX >> 20
             )));
         }
