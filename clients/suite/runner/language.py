@@ -8,7 +8,7 @@ from pathlib import Path
 from . import REPOSITORY, SUITE
 from .processes import run
 
-LANGUAGES = ["typescript", "python", "go", "rust"]
+LANGUAGES = ["typescript", "python", "go", "rust", "java"]
 
 
 @dataclass(frozen=True)
@@ -73,4 +73,5 @@ class Language:
         for name, modules in projects.items():
             directory = self.work / "clients" / name
             arguments = ["client", self.name, "--to", str(directory), *modules.arguments()]
-            await run([self.binary, *arguments], self.work)
+            package = ["--package", f"clients.{name}"] if self.name == "java" else []
+            await run([self.binary, *arguments, *package], self.work)

@@ -18,7 +18,12 @@ const DEPTH_MAX: usize = 48;
 impl Api {
     /// Builds the model, avoiding the names that a generator reserves.
     pub fn of(declared: &Declared, reserved: &[&str]) -> Api {
-        let mut all = Records { names: Scope::new(reserved), list: Vec::new() };
+        Api::in_scope(declared, &mut Scope::new(reserved))
+    }
+
+    /// Builds the model, and allocates its names in this scope.
+    pub(crate) fn in_scope(declared: &Declared, scope: &mut Scope) -> Api {
+        let mut all = Records { names: std::mem::take(scope), list: Vec::new() };
         let type_names = all.names.take_all(declared.entities.keys(), pascal);
         let names = type_names.into_iter().zip(pascals(declared.entities.keys()));
         let mut api = Api::default();
@@ -32,6 +37,7 @@ impl Api {
             let document = all.schema(Some(&schema), &format!("{stem}Document"));
             api.views.push(View { name: name.clone(), document });
         }
+        *scope = all.names;
         Api { records: all.list, ..api }
     }
 }

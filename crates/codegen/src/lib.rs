@@ -9,6 +9,7 @@ mod convert;
 pub mod declarations;
 pub mod declared;
 pub mod go;
+pub mod java;
 pub mod model;
 pub mod names;
 #[cfg(test)]

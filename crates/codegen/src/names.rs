@@ -50,18 +50,31 @@ fn with_letter_first(name: String, letter: &str) -> String {
 
 /// The identifiers of one scope.
 #[derive(Debug, Default)]
-pub struct Scope(BTreeSet<String>);
+pub struct Scope {
+    taken: BTreeSet<String>,
+    ignores_case: bool,
+}
 
 impl Scope {
     /// A scope in which these names are taken.
     pub fn new(reserved: &[&str]) -> Scope {
-        Scope(reserved.iter().map(|name| (*name).to_owned()).collect_tree())
+        let taken = reserved.iter().map(|name| (*name).to_owned()).collect_tree();
+        Scope { taken, ignores_case: false }
+    }
+
+    /// An empty scope in which names collide if they differ only by case.
+    pub(crate) fn ignoring_case() -> Scope {
+        Scope { taken: BTreeSet::new(), ignores_case: true }
+    }
+
+    fn key(&self, name: &str) -> String {
+        if self.ignores_case { name.to_ascii_lowercase() } else { name.to_owned() }
     }
 
     /// Allocates `wanted`. If it is taken, appends the first free number, starting at 2.
     pub fn take(&mut self, wanted: &str) -> String {
         let name = self.first_free(wanted);
-        self.0.insert(name.clone());
+        self.taken.insert(self.key(&name));
         name
     }
 
@@ -78,13 +91,13 @@ impl Scope {
         let mut wanted_by: BTreeMap<String, usize> = BTreeMap::new();
         for name in names {
             let wanted = self.first_free(&spell(name.as_ref()));
-            *wanted_by.entry(wanted.clone()).or_default() += 1;
+            *wanted_by.entry(self.key(&wanted)).or_default() += 1;
             wishes.push((name, wanted));
         }
-        self.0.extend(wanted_by.keys().cloned());
+        self.taken.extend(wanted_by.keys().cloned());
         let mut identifiers = Vec::new();
         for (name, wanted) in wishes {
-            identifiers.push(match wanted_by[&wanted] {
+            identifiers.push(match wanted_by[&self.key(&wanted)] {
                 1 => wanted,
                 _ => self.take(&format!("{wanted}{}", number_of(name.as_ref()))),
             });
@@ -94,7 +107,7 @@ impl Scope {
 
     fn first_free(&self, wanted: &str) -> String {
         let (mut name, mut number) = (wanted.to_owned(), 1);
-        while self.0.contains(&name) {
+        while self.taken.contains(&self.key(&name)) {
             number += 1;
             name = format!("{wanted}{number}");
         }

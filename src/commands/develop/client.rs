@@ -5,7 +5,9 @@ use crate::tools::develop::generate;
 use crate::tools::develop::project::Code;
 use crate::tools::settings;
 use crate::tools::terminal::say;
+use anyhow::ensure;
 use clap::{Args, ValueEnum};
+use quokka_codegen::{go, java, python, rust, typescript};
 use quokka_server::config::Overrides;
 use std::path::PathBuf;
 
@@ -15,6 +17,8 @@ Examples:
   quokka client typescript --to src/quokka
   # Generate a Python client for the modules of another project
   quokka client python --to quokka --entities ../shop/entities --views ../shop/views
+  # Generate a Java client in a Maven project
+  quokka client java --to src/main/java --package com.example.quokka
   # Exit with 1 if the Go client is out of date
   quokka client go --to internal/quokka --check";
 
@@ -26,6 +30,9 @@ pub(crate) struct ClientArgs {
     /// Output directory
     #[arg(long, value_name = "DIR")]
     pub to: PathBuf,
+    /// Package of a Java client, whose directories are created below DIR [default: quokka]
+    #[arg(long, value_name = "NAME")]
+    pub package: Option<java::Package>,
     /// The modules
     #[command(flatten)]
     pub types: TypesArgs,
@@ -39,24 +46,33 @@ pub(crate) enum Language {
     Python,
     Go,
     Rust,
+    Java,
 }
 
 /// Writes or checks the client.
 pub(crate) async fn run(args: &ClientArgs) -> anyhow::Result<()> {
+    let is_java = matches!(args.language, Language::Java);
+    ensure!(is_java || args.package.is_none(), "--package is only for java");
     let config = settings::find(&args.types.project, Overrides::default())?;
     if config.entities.path.is_none() {
         say("no ./entities and no --entities: this client is for the built-in example types");
     }
-    let print = match args.language {
-        Language::Typescript => quokka_codegen::typescript::files,
-        Language::Python => quokka_codegen::python::files,
-        Language::Go => quokka_codegen::go::files,
-        Language::Rust => quokka_codegen::rust::files,
-    };
     let code = Code::load(&config).await?;
     for warning in quokka_handler::uses_graph::hidden_rejections(&code.handlers) {
         say(format!("warning: {warning}"));
     }
     let declared = code.declared_for_clients();
-    generate::update(&args.to, print(&declared), args.types.check)
+    let files = match args.language {
+        Language::Typescript => typescript::files(&declared),
+        Language::Python => python::files(&declared),
+        Language::Go => go::files(&declared),
+        Language::Rust => rust::files(&declared),
+        Language::Java => {
+            let package = args.package.clone().unwrap_or_default();
+            let (directory, files) =
+                (package.directory(&args.to), java::files(&declared, &package));
+            return generate::replace_all(&directory, "java", files, args.types.check);
+        }
+    };
+    generate::update(&args.to, files, args.types.check)
 }

@@ -24,7 +24,7 @@ convert! {
         filters, watch, junit, timeout, seed, program; project: |args| args.folders.clone().into()
     }
     TypesArgs => commands::develop::types::TypesArgs { check; project: |args| args.folders.clone().into() }
-    ClientArgs => commands::develop::client::ClientArgs { language, to, types }
+    ClientArgs => commands::develop::client::ClientArgs { language, to, types; package: |_| None }
     ReplayArgs => commands::develop::replay::ReplayArgs {
         types, storage, last, show; project: |args| args.folders.clone().into()
     }

@@ -27,9 +27,10 @@ fn tests_and_types_have_internal_commands_and_clients_do_not() {
     has(&project.run(&["test"], 0), &["2 tests passed"]);
     project.run(&["types"], 0);
     has(&project.read("entities/quokka.d.ts"), &["lapse"]);
-    for language in ["typescript", "python", "go", "rust"] {
-        project.run(&["client", language, "--to", language], 0);
-        let files = std::fs::read_dir(project.path().join(language)).unwrap();
+    for language in ["typescript", "python", "go", "rust", "java"] {
+        let directory = format!("{language}/quokka");
+        project.run(&["client", language, "--to", &directory], 0);
+        let files = std::fs::read_dir(project.path().join(directory)).unwrap();
         let texts = files.filter_map(|file| std::fs::read_to_string(file.unwrap().path()).ok());
         let client = texts.collect::<String>();
         assert!(client.contains("\"hold\"") && !client.contains("\"lapse\""), "{language}");

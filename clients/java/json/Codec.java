@@ -1,0 +1,157 @@
+package quokka;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.BigIntegerNode;
+import com.fasterxml.jackson.databind.node.BooleanNode;
+import com.fasterxml.jackson.databind.node.DoubleNode;
+import com.fasterxml.jackson.databind.node.LongNode;
+import com.fasterxml.jackson.databind.node.NullNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import com.fasterxml.jackson.databind.node.TextNode;
+import java.math.BigInteger;
+import java.time.DateTimeException;
+import java.time.Instant;
+import java.time.OffsetDateTime;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.BiConsumer;
+import java.util.function.Function;
+import java.util.function.Predicate;
+
+/**
+ * Reads and writes one type. Unlike Jackson's data binding, it never coerces: a missing amount is
+ * not 0, 1.5 is not 1, and "7" is not 7.
+ */
+record Codec<T>(Function<JsonNode, T> reader, Function<T, JsonNode> writer) {
+  static final Codec<JsonNode> JSON = new Codec<>(json -> json, Json::of);
+  static final Codec<Object> OBJECT = new Codec<>(Json::plain, Json::of);
+  static final Codec<Boolean> BOOLEAN =
+      of("a boolean", JsonNode::isBoolean, JsonNode::booleanValue, BooleanNode::valueOf);
+  static final Codec<String> STRING =
+      of("a string", JsonNode::isTextual, JsonNode::textValue, TextNode::valueOf);
+  static final Codec<BigInteger> BIG_INTEGER =
+      of("an integer", Codec::isWhole, JsonNode::bigIntegerValue, BigIntegerNode::valueOf);
+  static final Codec<Long> LONG =
+      of(
+          "an integer",
+          Codec::isWhole,
+          json -> json.bigIntegerValue().longValueExact(),
+          LongNode::valueOf);
+  static final Codec<Double> DOUBLE =
+      of("a number", JsonNode::isNumber, JsonNode::doubleValue, it -> Json.of(new DoubleNode(it)));
+  static final Codec<OffsetDateTime> TIME =
+      of(
+          "a time",
+          JsonNode::isTextual,
+          json -> OffsetDateTime.parse(json.textValue()),
+          time -> TextNode.valueOf(time.toInstant().toString()));
+  static final Codec<Instant> INSTANT =
+      new Codec<>(json -> TIME.read(json).toInstant(), time -> TextNode.valueOf(time.toString()));
+
+  T read(JsonNode json) {
+    return reader.apply(json);
+  }
+
+  JsonNode write(T value) {
+    return writer.apply(value);
+  }
+
+  /** Reads a part of a response to these commands. */
+  T decode(JsonNode json, List<Command<?>> commands) {
+    try {
+      return read(json);
+    } catch (IllegalArgumentException | ArithmeticException | DateTimeException e) {
+      throw new UnreadableException(commands, e);
+    }
+  }
+
+  T decode(JsonNode json) {
+    return decode(json, List.of());
+  }
+
+  Codec<T> orNull() {
+    return new Codec<>(
+        json -> json.isNull() ? null : read(json),
+        value -> value == null ? NullNode.getInstance() : write(value));
+  }
+
+  Codec<List<T>> list() {
+    return of(
+        "an array",
+        JsonNode::isArray,
+        json -> {
+          List<T> items = new ArrayList<>(json.size());
+          json.forEach(item -> items.add(read(item)));
+          return Collections.unmodifiableList(items);
+        },
+        items -> {
+          ArrayNode json = Json.MAPPER.createArrayNode();
+          items.forEach(item -> json.add(write(item)));
+          return json;
+        });
+  }
+
+  Codec<Map<String, T>> map() {
+    return of(
+        "an object",
+        JsonNode::isObject,
+        json -> {
+          Map<String, T> values = new LinkedHashMap<>();
+          json.fieldNames().forEachRemaining(name -> values.put(name, read(json.get(name))));
+          return Collections.unmodifiableMap(values);
+        },
+        values -> {
+          ObjectNode json = Json.object();
+          values.forEach((name, value) -> json.set(STRING.write(name).textValue(), write(value)));
+          return json;
+        });
+  }
+
+  /** An object with named fields. */
+  static <T> Codec<T> object(Function<Fields.Reader, T> read, BiConsumer<T, Fields.Writer> write) {
+    return of(
+        "an object",
+        JsonNode::isObject,
+        json -> read.apply(new Fields.Reader(json)),
+        value -> {
+          Fields.Writer fields = new Fields.Writer();
+          write.accept(value, fields);
+          return fields.json;
+        });
+  }
+
+  /** An object that is never sent. */
+  static <T> Codec<T> object(Function<Fields.Reader, T> read) {
+    return object(read, null);
+  }
+
+  private static <T> Codec<T> of(
+      String kind,
+      Predicate<JsonNode> fits,
+      Function<JsonNode, T> reader,
+      Function<T, JsonNode> writer) {
+    return new Codec<>(
+        json -> {
+          if (!fits.test(json)) {
+            throw new IllegalArgumentException("expected " + kind + ", got " + json.getNodeType());
+          }
+          return reader.apply(json);
+        },
+        value -> {
+          if (value == null) {
+            throw new IllegalArgumentException("expected " + kind + ", got null");
+          }
+          return writer.apply(value);
+        });
+  }
+
+  /** In JSON Schema, 1.0 is an integer. */
+  private static boolean isWhole(JsonNode json) {
+    return json.isIntegralNumber()
+        || json.isNumber() && json.decimalValue().stripTrailingZeros().scale() <= 0;
+  }
+}

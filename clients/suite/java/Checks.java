@@ -1,0 +1,184 @@
+import clients.awkward.*;
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.math.BigDecimal;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.util.*;
+import java.util.concurrent.*;
+import java.util.function.Consumer;
+import java.util.stream.IntStream;
+
+/** What a scenario cannot express. */
+final class Checks {
+  private static final ObjectMapper JSON = new ObjectMapper();
+  /** The bodies that the mock server has received, and its next responses. */
+  private static final BlockingQueue<String> REQUESTS = new LinkedBlockingQueue<>();
+
+  private static final BlockingQueue<String> RESPONSES = new LinkedBlockingQueue<>();
+
+  public static void main(String[] arguments) throws Exception {
+    valuesSurviveARoundTrip();
+    unsetFieldsAreNotSent();
+    nothingIsCoerced();
+    var server = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
+    server.createContext(
+        "/",
+        exchange -> {
+          REQUESTS.add(new String(exchange.getRequestBody().readAllBytes(), "UTF-8"));
+          String response = RESPONSES.poll();
+          if (response != null) {
+            exchange.sendResponseHeaders(200, 0);
+            exchange.getResponseBody().write(response.replace('\'', '"').getBytes("UTF-8"));
+            exchange.close();
+          }
+        });
+    server.start();
+    try (Quokka quokka = Quokka.connect("http://127.0.0.1:" + server.getAddress().getPort())) {
+      commandsAreCheckedAndCanBeStored(quokka);
+      aResponseOfAnotherTypeIsUnreadable(quokka);
+      readsContinueAfterAShortResponse(quokka);
+      anInterruptedThreadSendsNothing(quokka);
+      aSubscriptionEndsWhenItIsClosed(quokka, Subscription::close);
+      aSubscriptionEndsWhenItIsClosed(quokka, subscription -> quokka.close());
+      fails(IllegalStateException.class, () -> quokka.view("v").get());
+    } finally {
+      server.stop(0);
+    }
+  }
+
+  private static JsonNode json(String text) throws IOException {
+    return JSON.readTree(text.replace('\'', '"'));
+  }
+
+  /** JSON is compared as text would be, because Jackson tells an int from a long. */
+  private static void same(Object expected, Object actual) throws IOException {
+    if (!Objects.equals(expected, actual instanceof JsonNode ? JSON.readTree("" + actual) : actual)) {
+      throw new AssertionError("expected " + expected + ", got " + actual);
+    }
+  }
+
+  private static <E extends Exception> E fails(Class<E> expected, Callable<?> action) {
+    try {
+      throw new AssertionError("expected " + expected + ", got " + action.call());
+    } catch (Exception e) {
+      return expected.cast(e);
+    }
+  }
+
+  private static void valuesSurviveARoundTrip() throws IOException {
+    JsonNode tree =
+        json(
+            "{'children':[{'parent':{'maybe':null}}],'left':{'right':{'left':{'size':-1}}},"
+                + "'anything':null,'open':{'name':'n','more':9007199254740993},'empty':{},"
+                + "'maps':{'':[]},'maybe':18446744073709551615,'mixed':1.5,'shape':{'kind':'dot'}}");
+    same(tree, ViewState.fromJson(tree).toJson());
+    same(tree, ViewTree.fromJson(ViewState.fromJson(tree)).toBuilder().build().toJson());
+    // An application's own mapper uses the same names.
+    same(tree, json(JSON.writeValueAsString(JSON.treeToValue(tree, ViewState.class))));
+
+    ObjectNode names = (ObjectNode) json("{'type':1,'a-b':2,'__proto__':3}");
+    for (String name : List.of("", "class", "$ref", "a\"b", "a\\b", "a\nb", "\ud83d\ude00")) {
+      names.put(name, names.size());
+    }
+    same(names, EventState.fromJson(names).toJson());
+
+    ObjectNode wide = (ObjectNode) json("{'note':null,'part':{'note':null}}");
+    IntStream.range(0, 130).forEach(index -> wide.put("n" + index, index));
+    same(wide, WideState.fromJson(wide).toBuilder().build().toJson());
+    same(WideState.fromJson(wide), JSON.treeToValue(wide, WideState.class));
+    same(129L, WideState.fromJson(wide).n129());
+    same("{\"a\":100}", Json.of(Map.of("a", new BigDecimal("100"))).toString());
+  }
+
+  private static void unsetFieldsAreNotSent() throws IOException {
+    same(json("{}"), ViewMeasures.builder().label(null).weight(null).build().toJson());
+    ViewMeasures cleared = ViewMeasures.builder().series(List.of()).weightToNull().build();
+    same(json("{'series':[],'weight':null}"), cleared.toJson());
+    same(json("{'series':[],'weight':1.0E20}"), cleared.toBuilder().weight(1e20).build().toJson());
+    same(json("{'series':[]}"), cleared.toBuilder().weight(null).build().toJson());
+    List<Double> series = new ArrayList<>(List.of(1.5));
+    ViewMeasures measures = ViewMeasures.builder().series(series).build();
+    series.clear();
+    same(List.of(1.5), measures.series());
+  }
+
+  private static void nothingIsCoerced() {
+    fails(IllegalArgumentException.class, () -> EventPut.builder().type(1).build());
+    fails(IllegalArgumentException.class, () -> WidePut.builder().n0(1).build());
+    for (Object count : List.of("7", 1.5, true)) {
+      fails(IllegalArgumentException.class, () -> ClientState.fromJson(Map.of("count", count)));
+    }
+    fails(ArithmeticException.class, () -> ClientState.fromJson(Map.of("count", 1e19)));
+    fails(ArithmeticException.class, () -> ViewStateOpen.fromJson(Map.of("more", 1e19)));
+  }
+
+  private static void commandsAreCheckedAndCanBeStored(Quokka quokka) throws IOException {
+    ViewRef view = quokka.view("v");
+    List<Object> cycle = new ArrayList<>();
+    cycle.add(cycle);
+    for (Object bad : List.of(Double.NaN, List.of(1f / 0), cycle, new Object())) {
+      fails(IllegalArgumentException.class, () -> quokka.item("i").touch(bad));
+    }
+    var notANumber = ViewMeasures.builder().weight(Double.NaN).build();
+    fails(IllegalArgumentException.class, () -> view.measures(notANumber));
+    fails(IllegalArgumentException.class, () -> view.tree(null));
+    fails(IllegalArgumentException.class, () -> view.number(1, CommandOption.id("")));
+    fails(IllegalArgumentException.class, () -> view.number(1, CommandOption.from("/a", 0, "/b")));
+    fails(IllegalArgumentException.class, () -> quokka.view("").get());
+    fails(IllegalArgumentException.class, () -> quokka.view("\ud83d").number(1));
+    fails(IllegalArgumentException.class, () -> Command.parse("{}"));
+    same(0, REQUESTS.size());
+
+    // An option is never taken for an untyped request.
+    Command<JsonNode> touch = quokka.item("i").touchCommand(CommandOption.id("t-1"));
+    same(Optional.of("t-1"), touch.id());
+    same(json("null"), touch.request());
+    Command<Long> number = view.numberCommand(Long.MIN_VALUE, CommandOption.ifVersion(0));
+    same(number, Command.parse(number.serialize()));
+    same(number, JSON.readValue(JSON.writeValueAsString(number), Command.class));
+  }
+
+  private static void aResponseOfAnotherTypeIsUnreadable(Quokka quokka) throws IOException {
+    RESPONSES.add("{'version':1,'response':'7'}");
+    same(1, fails(UnreadableException.class, () -> quokka.view("v").number(7)).commands().size());
+    same("7", REQUESTS.remove());
+  }
+
+  private static void readsContinueAfterAShortResponse(Quokka quokka) throws IOException {
+    String found = "'version':1,'committed_at':'2026-01-01T00:00:00Z','state':{'count':5}";
+    RESPONSES.add("{'entities':[{'entity_id':'a','code':'entity-not-found'}],'next':1}");
+    RESPONSES.add("{'entities':[{'entity_id':'b'," + found + "}],'next':null}");
+    ReadResult read = quokka.read(List.of(quokka.view("a"), quokka.client("b"), quokka.view("a")));
+    same(json("{'entities':['view/a','client/b']}"), json(REQUESTS.remove()));
+    same(json("{'entities':['client/b']}"), json(REQUESTS.remove()));
+    same(Optional.empty(), read.get(quokka.view("a")));
+    same(5L, read.get(quokka.client("b")).orElseThrow().state().count());
+    fails(IllegalArgumentException.class, () -> read.get(quokka.view("b")));
+  }
+
+  private static void anInterruptedThreadSendsNothing(Quokka quokka) throws IOException {
+    Thread.currentThread().interrupt();
+    var error = fails(UnavailableException.class, () -> quokka.view("v").number(1));
+    same(true, Thread.interrupted() && error.getCause() instanceof InterruptedException);
+    same(0, REQUESTS.size());
+  }
+
+  private static void aSubscriptionEndsWhenItIsClosed(
+      Quokka quokka, Consumer<Subscription<?>> close) throws Exception {
+    Subscription<FeedPage> pages = quokka.follow(Feed.all());
+    RESPONSES.add("{'events':[],'next_batch':'s_1'}");
+    Thread.currentThread().interrupt();
+    fails(UnavailableException.class, pages::next);
+    same(true, Thread.interrupted());
+    same("s_1", pages.next().next());
+    REQUESTS.remove();
+    var rest = CompletableFuture.supplyAsync(() -> pages.stream().count());
+    REQUESTS.take();
+    close.accept(pages);
+    same(0L, rest.get());
+  }
+}
