@@ -37,7 +37,8 @@ final class Checks {
           }
         });
     server.start();
-    try (Quokka quokka = Quokka.connect("http://127.0.0.1:" + server.getAddress().getPort())) {
+    Quokka quokka = Quokka.connect("http://127.0.0.1:" + server.getAddress().getPort());
+    try {
       commandsAreCheckedAndCanBeStored(quokka);
       aResponseOfAnotherTypeIsUnreadable(quokka);
       readsContinueAfterAShortResponse(quokka);
@@ -56,7 +57,8 @@ final class Checks {
 
   /** JSON is compared as text would be, because Jackson tells an int from a long. */
   private static void same(Object expected, Object actual) throws IOException {
-    if (!Objects.equals(expected, actual instanceof JsonNode ? JSON.readTree("" + actual) : actual)) {
+    Object parsed = actual instanceof JsonNode ? JSON.readTree(actual.toString()) : actual;
+    if (!Objects.equals(expected, parsed)) {
       throw new AssertionError("expected " + expected + ", got " + actual);
     }
   }
@@ -74,7 +76,8 @@ final class Checks {
         json(
             "{'children':[{'parent':{'maybe':null}}],'left':{'right':{'left':{'size':-1}}},"
                 + "'anything':null,'open':{'name':'n','more':9007199254740993},'empty':{},"
-                + "'maps':{'':[]},'maybe':18446744073709551615,'mixed':1.5,'shape':{'kind':'dot'}}");
+                + "'maps':{'':[]},'maybe':18446744073709551615,'mixed':1.5,"
+                + "'shape':{'kind':'dot'}}");
     same(tree, ViewState.fromJson(tree).toJson());
     same(tree, ViewTree.fromJson(ViewState.fromJson(tree)).toBuilder().build().toJson());
     // An application's own mapper uses the same names.

@@ -67,7 +67,8 @@ final class Catalog {{
 ",
             switch("boolean isReadOnly(String key, String command)", &self.read_only, "false"),
             switch(
-                "RejectedException rejection(String key, String command, RejectedException untyped)",
+                "RejectedException rejection(String key, String command, \
+                 RejectedException untyped)",
                 &self.rejections,
                 "untyped"
             ),

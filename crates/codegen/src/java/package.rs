@@ -16,7 +16,8 @@ macro_rules! sources {
         &[$($((
             stringify!($name),
             include_str!(concat!(
-                "../../assets/clients/java/", stringify!($directory), "/", stringify!($name), ".java"
+                "../../assets/clients/java/", stringify!($directory), "/",
+                stringify!($name), ".java"
             )),
         ),)+)+]
     };
