@@ -154,7 +154,7 @@ public final class Subscription<T> implements Iterable<T>, AutoCloseable {
 
   /** Replaces the unread result. One that equals the last delivered result is not delivered. */
   void publish(JsonNode result) {
-    change(() -> unread = result.equals(delivered) ? null : result.deepCopy());
+    change(() -> unread = result.equals(delivered) ? null : result);
   }
 
   /** Waits until the reader waits for a result that is not there yet. */

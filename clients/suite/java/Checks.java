@@ -123,7 +123,7 @@ final class Checks {
     ViewRef view = quokka.view("v");
     List<Object> cycle = new ArrayList<>();
     cycle.add(cycle);
-    for (Object bad : List.of(Double.NaN, List.of(1f / 0), cycle, new Object())) {
+    for (Object bad : List.of(Double.NaN, List.of(1f / 0), cycle, new Object(), Optional.of(1))) {
       fails(IllegalArgumentException.class, () -> quokka.item("i").touch(bad));
     }
     var notANumber = ViewMeasures.builder().weight(Double.NaN).build();
