@@ -2,7 +2,7 @@
 
 use super::components::{Components, list, named, takes_null};
 use super::operation::{Draft, Operation};
-use super::queries::{kinds, queried};
+use super::queries::{fields_of_type, queried};
 use crate::declared::{DeclaredCommand, DeclaredEntity};
 use crate::queryable::Columns;
 use quokka_views::collection::documents::is_metadata;
@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 const HANDLER_HEADERS: [&str; 4] =
     ["ETag", "Idempotency-Key", "Idempotency-Replayed", "Idempotency-Mismatch"];
 
-const LOOKUP: &str = "With `unique.NAME=VALUE` as the only parameter, it returns the entity that \
-    has this value in the `unique` constraint `NAME`, if there is one.";
+const LOOKUP: &str = "With `unique.NAME` in `filters` and no other parameter, it returns the \
+    entity that has this value in the `unique` constraint `NAME`, if there is one.";
 const QUERY: &str = "With only `after`, `limit`, `include` and a token in `min`, a request for \
     JSON lists the entities by id. Any other request is a query, which returns whole documents or \
-    groups, and takes `next` as `cursor`. A page can be empty and still have `next`. A filter can \
-    name any field of the state by its path, such as `maker.city[gte]`, even if it is not listed.";
+    groups, and takes `next` as `cursor`. A page can be empty and still have `next`. `filters` \
+    can name any field of the state by its path, such as `maker.city[gte]`.";
 
 /// Adds all operations of an entity type. It has `columns` if it is queryable.
 pub(super) fn add(
@@ -100,7 +100,7 @@ fn add_documents(
             None => it
                 .about(name, "List entities, ordered by id")
                 .with("description", LOOKUP)
-                .parameters(&["AfterId", "Limit", "Include", "MinOfRead"]),
+                .parameters(&["AfterId", "Limit", "Include", "MinOfRead", "Lookup"]),
             Some(columns) => {
                 let of_views = &parts.all["schemas"]["ViewPage"];
                 for member in ["groups", "scanned", "warnings"] {
@@ -115,7 +115,7 @@ fn add_documents(
                     .with("x-columns", json!(Vec::from_iter(indexed)))
                     .with("description", format!("{QUERY}\n\n{LOOKUP}"))
                     .parameters(&["AfterId", "Include"]);
-                queried(it, kinds(entity.state.as_ref(), columns).into_iter())
+                queried(it, &fields_of_type(entity.state.as_ref(), columns))
             }
         };
         it.returns(parts.add(&format!("{name} listing"), page)).problems(&[404])

@@ -87,7 +87,10 @@ fn add_for_callers(draft: &mut Draft<'_>) {
                 json!({"type": "object", "properties": {"paths": paths}, "required": ["paths"]}),
             )
             // Some tools apply this schema to the whole body, and others to each event.
-            .returns_as("text/event-stream", json!({"type": ["string", "object"]}))
+            .returns_as(
+                "text/event-stream",
+                json!({"anyOf": [{"type": "string"}, {"type": "object"}]}),
+            )
     });
     draft.add("DELETE /v1/callers/{name}", "erase_caller", |it, _| {
         it.about("many", "Permanently remove the name and the claims of a caller from all events")

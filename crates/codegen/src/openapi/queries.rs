@@ -1,20 +1,39 @@
 //! What the queries of views and of entity types have in common.
+//!
+//! The free-form parameter `filters[]` can express any filter. Generators send its entries and not
+//! its name, and the server refuses that name, so a generator that gets this wrong fails with 400
+//! instead of finding nothing. Fields also have parameters of their own, as far as those fit.
 
 use super::operation::Operation;
 use crate::model::Type;
 use crate::queryable::{Columns, Fields, PARAMETERS, unambiguous};
-use quokka_views::collection::documents::COMMITTED_AT;
+use quokka_views::collection::documents::{COMMITTED_AT, is_metadata};
 use serde_json::{Value, json};
 
 /// The kind of a field whose values may have several types.
 const ANY: &str = "any";
 
-/// Adds the parameters of a query with filters for these names and kinds, and the responses other
-/// than JSON.
-pub(super) fn queried<'k>(
-    operation: Operation,
-    fields: impl Iterator<Item = (String, &'k str)>,
-) -> Operation {
+/// The most parameters of an operation. A method of the JVM takes 255, of which Kotlin needs 11:
+/// `this`, a continuation, a marker, and a mask for every 32 defaults.
+pub(super) const PARAMETERS_MAX: usize = 244;
+
+/// A field that a query can filter by.
+pub(super) struct Field<'k> {
+    pub name: String,
+    pub kind: &'k str,
+    pub rank: Rank,
+}
+
+/// Which fields keep their own parameters if not all of them can: the lower ranks.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+pub(super) enum Rank {
+    Metadata,
+    Column,
+    Other,
+}
+
+/// Adds the parameters of a query, and the responses other than JSON.
+pub(super) fn queried(operation: Operation, fields: &[Field<'_>]) -> Operation {
     let operation = operation.parameters(&["Limit", "Cursor"]).parameters(&[
         "ViewOrder",
         "Words",
@@ -26,12 +45,29 @@ pub(super) fn queried<'k>(
         "Max",
         "Wait",
     ]);
-    let operation = fields.flat_map(comparisons).fold(operation, Operation::parameter);
+    // These come last, because generated clients may pass the others by position.
+    let last = ["Zone", "Filters"];
+    let taken = operation.members["parameters"].as_array().map_or(0, Vec::len) + last.len();
+    let named = named_filters(fields, PARAMETERS_MAX - taken);
+    // The parameter of a field `zone` is also the time zone, and no name may occur twice.
+    let has_zone = named.iter().any(|parameter| parameter["name"] == "zone");
+    let operation = named.into_iter().fold(operation, Operation::parameter);
+    let operation = operation.parameters(&last[usize::from(has_zone)..]);
     operation.streams().returns_as("text/csv", json!({"type": "string"})).problems(&[504])
 }
 
-/// The names and kinds of the known fields of a type.
-pub(super) fn kinds<'c>(state: Option<&Value>, columns: &'c Columns) -> Vec<(String, &'c str)> {
+/// The parameters of as many ranks as fit. A rank is never split, so that a new field does not
+/// displace an arbitrary other one.
+fn named_filters(fields: &[Field<'_>], count_max: usize) -> Vec<Value> {
+    let up_to = |rank: Rank| {
+        Vec::from_iter(fields.iter().filter(|field| field.rank <= rank).flat_map(comparisons))
+    };
+    let mut choices = [Rank::Other, Rank::Column, Rank::Metadata].into_iter().map(up_to);
+    choices.find(|parameters| parameters.len() <= count_max).unwrap_or_default()
+}
+
+/// The known fields of a type.
+pub(super) fn fields_of_type<'c>(state: Option<&Value>, columns: &'c Columns) -> Vec<Field<'c>> {
     let of_option = |option: &Type| match option {
         Type::Text | Type::Literal(_) => "string",
         Type::Integer | Type::Int64 | Type::Uint64 => "integer",
@@ -39,17 +75,24 @@ pub(super) fn kinds<'c>(state: Option<&Value>, columns: &'c Columns) -> Vec<(Str
         Type::Boolean => "boolean",
         _ => ANY,
     };
-    let kind = |(name, holds): (String, Type)| {
+    let field = |(name, holds): (String, Type)| {
         let kinds = holds.options().iter().map(of_option);
         let common = kinds.reduce(|one, other| if one == other { one } else { ANY });
         let declared = if name == COMMITTED_AT { "time" } else { common.unwrap_or(ANY) };
-        (unambiguous(&name), columns.get(&name).map_or(declared, String::as_str))
+        let column = columns.get(&name).map(String::as_str);
+        let rank = match column {
+            _ if is_metadata(&name) => Rank::Metadata,
+            Some(_) => Rank::Column,
+            None => Rank::Other,
+        };
+        Field { name: unambiguous(&name), kind: column.unwrap_or(declared), rank }
     };
-    Fields::new(state, columns).types.into_iter().map(kind).collect()
+    Fields::new(state, columns).types.into_iter().map(field).collect()
 }
 
-/// The parameters that filter by a column.
-fn comparisons((column, kind): (String, &str)) -> Vec<Value> {
+/// The parameters that filter by a field.
+fn comparisons(field: &Field<'_>) -> Vec<Value> {
+    let (column, kind) = (field.name.as_str(), field.kind);
     let value = match kind {
         "integer" => json!({"type": "integer", "format": "int64"}),
         "time" => json!({"type": "string", "format": "date-time"}),
@@ -60,7 +103,7 @@ fn comparisons((column, kind): (String, &str)) -> Vec<Value> {
         let name = format!("{column}{comparison}");
         json!({"name": name, "in": "query", "schema": schema})
     };
-    let equal = if PARAMETERS.contains(&column.as_str()) { "[eq]" } else { "" };
+    let equal = if PARAMETERS.contains(&column) { "[eq]" } else { "" };
     let mut all =
         Vec::from([equal, "[gt]", "[gte]", "[lt]", "[lte]"].map(|it| parameter(it, &value)));
     let listed = json!({"type": "string", "description": "Comma-separated values"});

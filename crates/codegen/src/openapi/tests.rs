@@ -1,5 +1,6 @@
 //! Tests with modules that have awkward names and schemas.
 
+use super::queries::PARAMETERS_MAX;
 use super::{Reader, document};
 use crate::Declared;
 use serde_json::{Value, json};
@@ -112,6 +113,57 @@ fn with_queries(may_ask: &dyn Fn(&str, &str) -> bool) -> Value {
     document(&declared, &[], &Reader { shows_token: false, may_ask })
 }
 
+/// The names of the parameters of a listing, which must be distinct.
+fn parameter_names<'d>(document: &'d Value, path: &str) -> Vec<&'d str> {
+    let name = |it: &'d Value| {
+        let shared = it["$ref"].as_str().and_then(|at| document.pointer(&at[1..]));
+        shared.unwrap_or(it)["name"].as_str().unwrap()
+    };
+    let parameters = &document["paths"][format!("/v1/{path}")]["get"]["parameters"];
+    let names = Vec::from_iter(parameters.as_array().unwrap().iter().map(name));
+    assert!((0..names.len()).all(|at| !names[..at].contains(&names[at])), "{names:?}");
+    names
+}
+
+#[test]
+fn listings_have_a_bounded_number_of_parameters() {
+    let numbered = |count: usize, value: Value| {
+        Value::Object((0..count).map(|at| (format!("f{at}"), value.clone())).collect())
+    };
+    // Whether `f0`, which is a column if there are any, and the last field have parameters.
+    for (fields, columns, of_type, of_view) in [
+        (18, 0, [true, true], false),
+        (19, 0, [false, false], false),
+        (200, 18, [true, false], true),
+        (200, 20, [false, false], true),
+        (200, 21, [false, false], false),
+        (1000, 100, [false, false], false),
+    ] {
+        let state = json!({"properties": numbered(fields, json!({"type": "string"}))});
+        let kinds = numbered(columns, json!("string"));
+        let declared =
+            json!({"entities": {"a": {"state": state}}, "views": {"_a": kinds, "v": kinds}});
+        let reader = Reader { shows_token: false, may_ask: &|_, _| true };
+        let document = document(&serde_json::from_value(declared).unwrap(), &[], &reader);
+        let [a, v] = ["entities/a", "views/v"].map(|path| parameter_names(&document, path));
+        let case = format!("{fields} fields, {columns} columns");
+        for (names, key) in [(&a, "entity_id[in]"), (&v, "key[in]")] {
+            assert!(names.len() <= PARAMETERS_MAX, "{case}: {}", names.len());
+            assert!(names.contains(&key) && names.ends_with(&["zone", "filters[]"]), "{case}");
+        }
+        let has = [0, fields - 1].map(|at| a.contains(&format!("f{at}[ne]").as_str()));
+        assert_eq!((has, v.contains(&"f0[ne]")), (of_type, of_view), "{case}");
+    }
+}
+
+#[test]
+fn a_field_named_zone_shares_the_parameter() {
+    let declared = serde_json::from_value(json!({"views": {"v": {"zone": "string"}}})).unwrap();
+    let document = document(&declared, &[], &Reader { shows_token: false, may_ask: &|_, _| true });
+    let names = parameter_names(&document, "views/v");
+    assert!(names.contains(&"zone") && names.ends_with(&["key[not]", "filters[]"]), "{names:?}");
+}
+
 #[test]
 fn only_queryable_types_and_views_have_queries() {
     let document = with_queries(&|_, _| true);
@@ -122,17 +174,10 @@ fn only_queryable_types_and_views_have_queries() {
         ("entities/plain", false, &["after"]),
     ] {
         let operation = &document["paths"][format!("/v1/{path}")]["get"];
-        let resolved = |it: &Value| {
-            let shared = it["$ref"].as_str().and_then(|at| document.pointer(&at[1..]));
-            shared.unwrap_or(it)["name"].as_str().unwrap().to_owned()
-        };
-        let names: Vec<_> =
-            operation["parameters"].as_array().unwrap().iter().map(resolved).collect();
-        let count = |name: &str| names.iter().filter(|known| *known == name).count();
-        assert!(
-            names.iter().map(String::as_str).chain(own.iter().copied()).all(|it| count(it) == 1)
-        );
-        assert_eq!(["order", "cursor"].map(|name| count(name) == 1), [is_query; 2], "{path}");
+        let names = parameter_names(&document, path);
+        assert!(own.iter().all(|name| names.contains(name)), "{path}");
+        assert_eq!(names.last(), Some(&"filters[]"), "{path}");
+        assert_eq!(["order", "cursor", "zone"].map(|it| names.contains(&it)), [is_query; 3]);
         let content = &operation["responses"]["200"]["content"];
         let has = ["text/csv", "text/event-stream"].map(|media| content[media].is_object());
         assert_eq!(has, [is_query; 2], "{path}");

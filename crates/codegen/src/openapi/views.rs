@@ -2,7 +2,7 @@
 
 use super::components::list;
 use super::operation::Draft;
-use super::queries::queried;
+use super::queries::{Field, Rank, queried};
 use crate::declared::document_schema;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -15,14 +15,17 @@ pub(super) fn add(draft: &mut Draft<'_>, name: &str, columns: &BTreeMap<String, 
         with_key["required"] = columns.keys().map(String::as_str).chain(["key"]).collect();
         let row = parts.add(&format!("{name} view row"), with_key);
         let page = parts.refined("ViewPage", [("documents", list(row))]);
-        let compared = columns.iter().map(|(column, kind)| (column.clone(), kind.as_str()));
-        let compared = compared.filter(|(_, kind)| *kind != "json");
+        let compared = columns.iter().filter(|(_, kind)| *kind != "json");
+        let mut fields = Vec::from_iter(compared.map(|(name, kind)| Field {
+            name: name.clone(),
+            kind,
+            rank: Rank::Column,
+        }));
+        fields.push(Field { name: "key".to_owned(), kind: "string", rank: Rank::Metadata });
         let it = it
             .about("views", &format!("Query, count and aggregate rows of `{name}`"))
             .with("description", "A query may fail if no index of the view supports it.");
-        queried(it, compared.chain([("key".to_owned(), "string")]))
-            .returns(parts.add(&format!("{name} view page"), page))
-            .problems(&[404])
+        queried(it, &fields).returns(parts.add(&format!("{name} view page"), page)).problems(&[404])
     });
     let route = format!("GET /v1/views/{name}/{{key}}");
     draft.add(&route, &format!("get_{name}_document"), |it, parts| {
