@@ -194,7 +194,7 @@ fn scripts_can_be_run() {
     scripts.extend(others.split(' ').map(PathBuf::from));
     let checks = "lint-python manifests monitoring";
     scripts.extend(checks.split(' ').map(|name| Path::new("tests/checks").join(name)));
-    let system = "console/run openapi providers/run readme tutorial types";
+    let system = "console/run openapi openapi-generators/run providers/run readme tutorial types";
     scripts.extend(system.split(' ').map(|name| Path::new("tests/system").join(name)));
     let is_executable = |path: &PathBuf| {
         std::fs::metadata(root().join(path)).unwrap().permissions().mode() & 0o111 != 0
