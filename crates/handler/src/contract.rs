@@ -150,6 +150,17 @@ pub trait Handlers: Any + Send + Sync {
         &[]
     }
 
+    /// The top-level fields of the state schema in the order in which the code declares them, which
+    /// [`Schemas`] does not keep. Empty if it is unknown.
+    fn field_order(&self) -> &[String] {
+        &[]
+    }
+
+    /// Whether a command is known to store its request, unchanged, as the whole state.
+    fn replaces_state(&self, _command: &CommandName) -> bool {
+        false
+    }
+
     /// Lint warnings about the code. They do not prevent it from being served.
     fn warnings(&self) -> &[String] {
         &[]

@@ -286,6 +286,14 @@ impl Handlers for JsHandlers {
         &self.manifest.reshape_names
     }
 
+    fn field_order(&self) -> &[String] {
+        &self.manifest.field_order
+    }
+
+    fn replaces_state(&self, command: &CommandName) -> bool {
+        self.manifest.built_in.puts.contains(command)
+    }
+
     fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -295,7 +303,7 @@ impl Handlers for JsHandlers {
     }
 
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
-        match documents::run(&self.description, &self.manifest.document_commands, &work) {
+        match documents::run(&self.description, &self.manifest.built_in.in_server, &work) {
             Some(ran) => Ok(ran),
             None => self.pool.run(self.index, work).await,
         }

@@ -17,6 +17,7 @@ use quokka_codegen::Declared;
 use quokka_codegen::changes::Described;
 use quokka_codegen::declared::DeclaredEntity;
 use quokka_codegen::openapi::{self, ProblemKind, Reader};
+use quokka_handler::HandlerSet;
 use quokka_platform::access::{Access, Reach, Right};
 use quokka_platform::task;
 use serde::Serialize;
@@ -31,10 +32,15 @@ pub(crate) async fn openapi(context: Context<'_>, audience: Audience) -> HttpRes
     let Context { app, access, parts, .. } = context;
     context.parameters([])?;
     let (declared, access) = (active_modules(app).declared, access.clone());
-    let has_console = app.options.has_console;
+    let (has_console, handlers) = (app.options.has_console, app.partitions.handlers());
     // With hundreds of commands, this takes too long to run on an async worker thread.
-    let made =
-        task::run_blocking(move || text(&describe(&declared, audience, &access, has_console)));
+    let made = task::run_blocking(move || {
+        let mut document = describe(&declared, audience, &access, has_console);
+        if has_console {
+            annotate_for_console(&mut document, &handlers);
+        }
+        text(&document)
+    });
     let text = made.await.map_err(|error| Problem::internal(error.to_string()))??;
     Ok(tagged(text, parts))
 }
@@ -83,6 +89,23 @@ fn describe(declared: &Declared, audience: Audience, access: &Access, has_consol
     };
     let reader = Reader { shows_token: access.caller().is_some(), may_ask: &may_ask };
     openapi::document(declared, &Code::ALL.iter().map(kind).collect::<Vec<_>>(), &reader)
+}
+
+/// Adds `x-fields` to the listing of each type, and `x-replaces-state` to the commands that store
+/// their request as the state. Operations that are hidden from the caller stay hidden.
+fn annotate_for_console(document: &mut Value, handlers: &HandlerSet) {
+    let mut add = |path: String, method: &str, name: &str, value: Value| {
+        if let Some(operation) = document["paths"].get_mut(path).and_then(|it| it.get_mut(method)) {
+            operation[name] = value;
+        }
+    };
+    for (name, code) in handlers {
+        add(format!("/v1/entities/{name}"), "get", "x-fields", code.field_order().into());
+        for command in code.commands().keys().filter(|command| code.replaces_state(command)) {
+            let path = format!("/v1/entities/{name}/{{id}}/{command}");
+            add(path, "post", "x-replaces-state", true.into());
+        }
+    }
 }
 
 /// Whether the caller may use a path template, for at least some values of its placeholders.

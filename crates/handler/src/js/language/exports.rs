@@ -85,6 +85,8 @@ impl Command {
 pub(crate) struct Exports {
     pub commands: BTreeMap<CommandName, Command>,
     pub state_schema: Option<Rc<Schema>>,
+    /// As [`crate::Handlers::field_order`].
+    pub field_order: Vec<String>,
     pub entity_id_max: usize,
     /// As [`crate::Functions::reshape`].
     pub reshape: Vec<String>,
@@ -130,7 +132,7 @@ pub(crate) fn read<'js>(
     for (name, value) in &members {
         match name.as_str() {
             "commands" => exports.commands = reader.commands(value),
-            "state" => exports.state_schema = reader.schema(value, &["state"]),
+            "state" => reader.state(value, "state", &mut exports),
             "id" => {
                 exports.entity_id_max = reader.entity_id_max(value).unwrap_or(ENTITY_ID_DEFAULT_MAX)
             }
@@ -156,7 +158,7 @@ pub(crate) fn read<'js>(
         }
     }
     if let Some(schema) = reader.document_schema.take().filter(|_| exports.state_schema.is_none()) {
-        exports.state_schema = reader.schema(&schema, &["documents"]);
+        reader.state(&schema, "documents", &mut exports);
     }
     if !has_commands && !members.is_empty() {
         reader.problem(&[], "the module does not export `commands`");
@@ -412,6 +414,17 @@ impl<'js> Reader<'_, 'js> {
             self.problem(path, "must be true, false or \"if-missing\"");
         }
         if value.as_bool() == Some(true) { Creates::Always } else { Creates::Never }
+    }
+
+    /// Reads the state schema, and the order of its fields, because its text has them sorted.
+    fn state(&mut self, value: &Value<'js>, name: &str, exports: &mut Exports) {
+        exports.state_schema = self.schema(value, &[name]);
+        let read = || -> rquickjs::Result<Vec<String>> {
+            let Some(schema) = value.as_object() else { return Ok(Vec::new()) };
+            let properties: Option<Object<'js>> = schema.get("properties")?;
+            properties.map_or(Ok(Vec::new()), |properties| properties.keys::<String>().collect())
+        };
+        exports.field_order = read().inspect_err(|_| drop(self.ctx.catch())).unwrap_or_default();
     }
 
     fn schema(&mut self, value: &Value<'js>, path: &[&str]) -> Option<Rc<Schema>> {

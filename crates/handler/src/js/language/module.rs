@@ -1,7 +1,7 @@
 //! The module of one entity type, loaded into its own realm.
 
 use super::context::{KnownForms, LoadContext};
-use super::documents::unchanged_commands;
+use super::documents::built_in_commands;
 use super::evaluate::{evaluate, prepare};
 use super::exports::{self, Command, Exports};
 use super::fault::{self, Explained};
@@ -16,7 +16,7 @@ use crate::contract::name_unique;
 use crate::integers::Integers;
 use crate::js::large::record::Recorder;
 use crate::js::large::residents::Residents;
-use crate::js::process::protocol::{DocumentCommand, Manifest, Problem, Settings};
+use crate::js::process::protocol::{BuiltInCommands, Manifest, Problem, Settings};
 use crate::schema::Schema;
 use crate::{Functions, Schemas};
 use quokka_core::execute::{HandlerFaultKind, Trace};
@@ -102,8 +102,7 @@ impl Module {
                 Prelude::run(&ctx, &host, &scratch, &sources, settings.is_dev).map_err(broken)?;
             let evaluated = evaluate(&ctx, &file, &imports)?;
             let exports = exports::read(&evaluated.namespace, &file, from.files(), &prelude)?;
-            let document_commands =
-                evaluated.documents.as_ref().map(|it| unchanged_commands(it, &exports));
+            let built_in = evaluated.documents.as_ref().map(|it| built_in_commands(it, &exports));
             let as_loaded = scratch.get().map_err(broken)?;
             let (functions, forms) =
                 prepare(&evaluated, entity_type, from, &prelude, &exports.commands);
@@ -115,9 +114,9 @@ impl Module {
             let scratch = Persistent::save(&ctx, scratch.0);
             let namespace = Persistent::save(&ctx, evaluated.namespace);
             let prelude = Persistent::save(&ctx, prelude);
-            Ok((exports, document_commands, prelude, namespace, scratch, functions, forms))
+            Ok((exports, built_in, prelude, namespace, scratch, functions, forms))
         });
-        let (declared, document_commands, prelude, namespace, scratch, functions, forms) = loaded?;
+        let (declared, built_in, prelude, namespace, scratch, functions, forms) = loaded?;
         let module = Module {
             declared,
             prelude,
@@ -137,23 +136,19 @@ impl Module {
             promises,
             memory,
         };
-        let manifest = module.manifest(document_commands.unwrap_or_default(), &imports);
+        let manifest = module.manifest(built_in.unwrap_or_default(), &imports);
         Ok((module, manifest))
     }
 
     /// Describes the module for the server, without the results of lints.
-    fn manifest(
-        &self,
-        document_commands: BTreeMap<CommandName, DocumentCommand>,
-        imports: &Imports,
-    ) -> Manifest {
+    fn manifest(&self, built_in: BuiltInCommands, imports: &Imports) -> Manifest {
         let Exports { commands, reshape, unique, expires, lifetime, .. } = &self.declared;
         let all = || commands.iter().map(|(name, command)| (name.clone(), command));
         let transactions = all().filter(|(_, command)| !command.uses.is_empty());
         let sources = unique.iter().map(|(name, text)| (name.as_str(), text.as_str()));
         Manifest {
             commands: all().map(|(name, command)| (name, command.creates)).collect_tree(),
-            document_commands,
+            built_in,
             entity_id_max: self.declared.entity_id_max,
             reads: all().filter_map(|(name, it)| it.reads.then_some(name)).collect_tree(),
             internal: all().filter_map(|(name, it)| it.is_internal.then_some(name)).collect_tree(),
@@ -171,6 +166,7 @@ impl Module {
                 state: self.state_schema().map(Schema::text),
                 commands: all().map(|(name, command)| (name, command.schemas())).collect_tree(),
             },
+            field_order: self.declared.field_order.clone(),
             imports: imports.found.borrow().clone(),
             slow: self.forms.as_ref().as_ref().err().cloned(),
             mistakes: Vec::new(),

@@ -187,13 +187,22 @@ pub(crate) enum DocumentCommand {
     Patch,
 }
 
+/// The commands of a module whose handlers come from `quokka:documents`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BuiltInCommands {
+    /// Those with the handler of `put`.
+    pub puts: BTreeSet<CommandName>,
+    /// Those that the server can run.
+    pub in_server: BTreeMap<CommandName, DocumentCommand>,
+}
+
 /// The description of a loaded module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     /// Its commands.
     pub commands: BTreeMap<CommandName, Creates>,
-    /// Those that the server can run.
-    pub document_commands: BTreeMap<CommandName, DocumentCommand>,
+    /// Those that come from `quokka:documents`.
+    pub built_in: BuiltInCommands,
     /// The maximum length of an entity id.
     pub entity_id_max: usize,
     /// The read-only commands.
@@ -216,6 +225,8 @@ pub(crate) struct Manifest {
     pub functions: Functions,
     /// As [`crate::Description::schemas`].
     pub schemas: Schemas,
+    /// As [`crate::Handlers::field_order`].
+    pub field_order: Vec<String>,
     /// The files it imports, directly or not.
     pub imports: BTreeSet<String>,
     /// Why the module cannot be re-evaluated, so that each command needs its own realm.
