@@ -4,6 +4,8 @@
 import { parse } from "./json.js";
 
 const TOKEN = "quokka.token";
+/** How long a form waits, in milliseconds. Longer than the server's default command timeout. */
+export const TIMEOUT = 30_000;
 
 export const token = () => sessionStorage.getItem(TOKEN);
 

@@ -6,7 +6,7 @@ import { Exact, isNested, isObject, member } from "./json.js";
 export const changes = (before, after) => [...differences(before, after, [])];
 
 /** @type {(before: any, after: any) => boolean} */
-const isSame = (before, after) => differences(before, after, []).next().done === true;
+export const isSame = (before, after) => differences(before, after, []).next().done === true;
 
 /** @type {(before: any, after: any, path: string[]) => Generator<Change>} */
 function* differences(before, after, path) {

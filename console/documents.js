@@ -7,7 +7,7 @@ import {
 } from "./dom.js";
 import { entity } from "./entity.js";
 import { isObject, member } from "./json.js";
-import { heading, queryForm, results } from "./views.js";
+import { heading, queryForm, results, rowCount } from "./views.js";
 
 const PAGE = 50;
 const COLUMNS_MAX = 6;
@@ -46,7 +46,8 @@ function before(id, idMax) {
  * Without a query, shows the listing, which is current even while the type is being indexed.
  * @type {(place: Place, type: Type) => Promise<HTMLElement>}
  */
-async function list({ offer, query, signal }, { name, idMax, mayRead, indexed, commands }) {
+async function list({ offer, query, signal }, type) {
+  const { name, idMax, mayRead, indexed, commands } = type;
   const [errorBox, found] = [h("div"), h("div")];
   const [api, here] = [path`/v1/entities/${name}`, path`#/documents/${name}`];
   let after = query.get("after");
@@ -62,7 +63,9 @@ async function list({ offer, query, signal }, { name, idMax, mayRead, indexed, c
   query.delete("from");
   const source = { name, api, here, query, signal };
   /** @type {(entities: any[]) => any} */
-  const draw = (entities) => rows(source, entities, indexed);
+  const draw = (entities) => rows(source, entities, type);
+  // The listing is current, so its count must be. Only a queryable type can be counted.
+  const total = rowCount(source, indexed && { min: "$now" });
   const load = latest(signal, errorBox, async () => {
     if (!mayRead) return fill(found, offer.refusal("list these documents", `read:${name}`));
     if (!from.validity.valid) return fill(found, empty("Use only letters, digits, _ and -."));
@@ -71,7 +74,8 @@ async function list({ offer, query, signal }, { name, idMax, mayRead, indexed, c
     const { entities, next } = await request(api, wanted, signal);
     replaceHash(withQuery(here, { from: from.value, after }));
     const none = next || start ? "No documents on this page." : "No documents yet.";
-    fill(found, h("div.card", entities.length ? draw(entities) : empty(none)),
+    total.draw(entities.length, !start, !next);
+    fill(found, total.node, h("div.card", entities.length ? draw(entities) : empty(none)),
       pages(after, next, (after) => withQuery(here, { after })));
   });
   if (indexed && [...query].some(([key, value]) => value && key !== "limit")) {
@@ -90,22 +94,27 @@ async function list({ offer, query, signal }, { name, idMax, mayRead, indexed, c
 
 /**
  * Renders entities as a table. Unless the user has chosen its columns, they are the filtered
- * fields, the indexed ones and the first others. The query form suggests these fields.
- * @type {(source: Source, entities: any[], indexed?: string[]) => HTMLElement[]}
+ * fields, and then the first of the schema, of the indexed ones and of the others. Those of the
+ * schema keep its order. The query form suggests the shown and the indexed fields.
+ * @type {(source: Source, entities: any[], type: Type) => HTMLElement[]}
  */
-function rows(source, entities, indexed) {
+function rows(source, entities, { indexed, fields: declared }) {
   const keys = entities.flatMap(({ state }) => (isObject(state) ? Object.keys(state) : []));
-  const preferred = [...source.query.keys(), ...indexed ?? []].map((it) => it.split(/[.[]/)[0]);
-  const first = new Set([...preferred.filter((it) => keys.includes(it)), ...keys]);
-  const columns = chosen.get(source.name)?.match(/[^, ]+/g) ?? [...first].slice(0, COLUMNS_MAX);
+  /** @type {(paths: Iterable<string>) => string[]} */
+  const tops = (paths) => [...paths].map((it) => it.split(/[.[]/)[0]);
+  const preferred = [...tops(source.query.keys()), ...declared, ...tops(indexed ?? []), ...keys];
+  const first = [...new Set(preferred)].filter((it) => keys.includes(it)).slice(0, COLUMNS_MAX);
+  const columns = chosen.get(source.name)?.match(/[^, ]+/g) ??
+    [...new Set([...declared.filter((it) => first.includes(it)), ...first])];
   const labels = ["id", ...columns.map((key) => key.slice(0, 40)), "version", "updated"];
   const named = columns.map((key) => (UNNAMEABLE.test(key) ? "" : key.replace(AMBIGUOUS, "$$.$&")));
   const fields = indexed ? ["entity_id", ...named, "entity_version", "committed_at"] : [];
   const heads = labels.map((label, at) => heading(source, fields[at], label));
+  const suggested = [...new Set([...fields, ...indexed ?? []])];
   return [table(heads, entities.map(({ entity_id, state, version, committed_at }) => [
     h("a.code", { href: documentHref(source.name, entity_id) }, entity_id),
     ...columns.map((key) => cell(member(state, key))),
     h("td.number.dim", version),
     h("td.dim", time(committed_at)),
-  ])), h("datalist", { id: "fields" }, fields.map((value) => h("option", { value })))];
+  ])), h("datalist", { id: "fields" }, suggested.map((value) => h("option", { value })))];
 }

@@ -112,11 +112,11 @@ export async function entity({ offer, query, signal }, type, id) {
     const { version } = slider;
     const [event, { state: before }] =
       await Promise.all([versions.at(version), versions.at(version - 1), list.load()]);
-    const found = changes(orEmpty(before, event.state), orEmpty(event.state, before));
+    const found = differences(before, event.state);
     fill(commandBox, type.hasHistory
       ? commandCard(event, versions)
       : offer.refusal("see the command history", `history:${type.name}`));
-    fill(changed, changesCard(found, before, event.state));
+    fill(changed, changesCard("Changes", found, before, event.state));
     state.show(event.state, found);
     slider.node.dataset.shown = version;
     // Browsers rate-limit URL changes, and a slider moves faster than that.
@@ -140,6 +140,10 @@ export async function entity({ offer, query, signal }, type, id) {
  * @type {(state: any, other: any) => any}
  */
 const orEmpty = (state, other) => state ?? (isObject(other) ? {} : undefined);
+
+/** @type {(before: any, after: any) => Change[]} */
+export const differences = (before, after) =>
+  changes(orEmpty(before, after), orEmpty(after, before));
 
 /** Selects a version. At the newest version, it follows the document as it changes. */
 class Slider {
@@ -306,8 +310,8 @@ function commandCard(event, versions) {
       fact("cancelled", cancelled && h("code", cancelled))));
 }
 
-/** @type {(found: Change[], before: any, after: any) => HTMLElement} */
-function changesCard(found, before, after) {
+/** @type {(title: string, found: Change[], before: any, after: any) => HTMLElement} */
+export function changesCard(title, found, before, after) {
   const list = h("div.changes");
   /** @type {(change: Change) => HTMLElement} */
   const row = ({ path, before, after }) => {
@@ -322,7 +326,7 @@ function changesCard(found, before, after) {
     button(`… ${count(found.length - shown)} more`, () => show(shown + 200)));
   show(SHOWN);
   const kind = before === null ? after !== null && "created" : after === null && "deleted";
-  return card("Changes", h("span.dim", kind || count(found.length, "change")),
+  return card(title, h("span.dim", kind || count(found.length, "change")),
     found.length ? list : empty("The document did not change."));
 }
 

@@ -1,6 +1,7 @@
-// Builds form fields from a JSON Schema. Values without a matching control are entered as JSON. The
-// fields only ensure that the request is JSON; the server validates it.
+// Builds form fields from a JSON Schema. A value that no control would return unchanged is entered
+// as JSON. The fields only ensure that the request is JSON; the server validates it.
 
+import { isSame } from "./changes.js";
 import { button, h, input, select } from "./dom.js";
 import { Exact, isObject, member, NUMBER, parse, stringify } from "./json.js";
 
@@ -15,16 +16,26 @@ function kindOf(schema) {
 
 /**
  * Returns the fields of a request, or `undefined` unless it is an object with known properties.
- * @type {(offer: Offer, schema: any, value: any) => Field | undefined}
+ * @type {(offer: Offer, command: Command, value: any) => Field | undefined}
  */
-export function fieldsOf(offer, schema, value) {
+export function fieldsOf(offer, { schema, order }, value) {
   const found = offer.resolve(schema);
   const isKnown = found.properties || found.additionalProperties === false;
-  if (isKnown) return record(found, value, { offer, name: "", isNeeded: true, depth: 0 });
+  if (isKnown) return record(found, value, { offer, name: "", isNeeded: true, depth: 0, order });
 }
 
 /** @type {(schema: any, value: any, within: Within) => Field} */
 function field(schema, value, within) {
+  const typed = control(schema, value, within);
+  if (typed && (value === undefined || isSame(value, readJson(stringify(typed.read()))))) {
+    return typed;
+  }
+  const node = jsonArea(within.name, stringify(value), { required: within.isNeeded, rows: 2 });
+  return { node, read: () => readJson(node.value), hint: "JSON" };
+}
+
+/** @type {(schema: any, value: any, within: Within) => Field | undefined} */
+function control(schema, value, within) {
   const kind = within.depth < DEPTH_MAX ? kindOf(schema) : undefined;
   const choices = schema.enum ?? (kind === "boolean" && [true, false]);
   const { name, isNeeded: required } = within;
@@ -48,8 +59,6 @@ function field(schema, value, within) {
     const from = "minimum" in schema ? ` from ${schema.minimum}` : "";
     return { node, read, hint: kind + from + ("maximum" in schema ? ` to ${schema.maximum}` : "") };
   }
-  const node = jsonArea(name, stringify(value), { required, rows: 2 });
-  return { node, read: () => readJson(node.value), hint: "JSON" };
 }
 
 /** @type {(text: string) => any} */
@@ -85,12 +94,12 @@ export const row = (name, node, ...hints) =>
     h("span.code", name), h("div", node, h("small", hints.filter(Boolean).join(" · "))));
 
 /** @type {(schema: any, value: any, within: Within) => Field} */
-function record(schema, value, { offer, name, isNeeded, depth }) {
+function record(schema, value, { offer, name, isNeeded, depth, order = [] }) {
   /** @type {string[]} */
   const required = schema.required ?? [];
   const known = Object.keys(schema.properties ?? {});
-  // Properties arrive in alphabetical order; only `required` keeps the author's order.
-  const keys = [...new Set([...required, ...known])];
+  // Properties arrive in alphabetical order; only `order` and `required` keep the author's.
+  const keys = [...new Set([...order.filter((it) => known.includes(it)), ...required, ...known])];
   const fields = keys.map((key) => {
     const its = offer.resolve(member(schema.properties, key));
     const isRequired = required.includes(key);

@@ -12,7 +12,8 @@ export class Exact {
   }
 }
 
-export const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$/;
+/** Also an HTML `pattern`, in which a class must escape `-`. */
+export const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][+\-]?\d+)?$/;
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 /** Prefix of the placeholder strings for numbers. It is random, so no document contains it. */
 const MARK = crypto.getRandomValues(new Uint32Array(4)).join("-") + ":";

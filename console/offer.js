@@ -35,11 +35,13 @@ export class Offer {
       idMax: (get ?? post).parameters[0].schema.maxLength,
       mayRead: Boolean(listing),
       indexed: listing?.["x-columns"],
+      fields: listing?.["x-fields"] ?? [],
       hasHistory: this.has(`/v1/entities/${name}/{id}/events`),
       commands: [],
     };
     this.types.set(name, type);
     if (!post || !command) return;
+    const replaces = post["x-replaces-state"] === true;
     type.commands.push({
       name: command,
       summary: post.summary,
@@ -47,6 +49,8 @@ export class Offer {
       makesId: this.has(`/v1/entities/${name}/${command}`, "post"),
       isForNew: "409" in post.responses,
       reads: post.parameters[1].$ref.endsWith("/OptionalKey"),
+      replaces,
+      order: replaces ? type.fields : [],
     });
   }
 

@@ -7,6 +7,7 @@ type Query = Record<string, any> | URLSearchParams;
 type Reply = { status: number; headers: Headers; text: string; value: any };
 
 type Offer = import("./offer.js").Offer;
+type Draft = import("./send.js").Draft;
 
 /** The arguments of a screen. */
 interface Place {
@@ -25,6 +26,8 @@ interface Type {
   mayRead: boolean;
   /** The fields that have a column, if the type is queryable. */
   indexed?: string[];
+  /** The fields of the state schema, in their declared order, if the server knows it. */
+  fields: string[];
   hasHistory: boolean;
   commands: Command[];
 }
@@ -40,6 +43,10 @@ interface Command {
   isForNew: boolean;
   /** Whether it is read-only. */
   reads: boolean;
+  /** Whether it stores its request as the whole state, like the built-in `put`. */
+  replaces: boolean;
+  /** The fields that its form shows first. */
+  order: string[];
 }
 
 /** A command in the clients' storage format. If `entity_id` is empty, the server generates one. */
@@ -53,13 +60,13 @@ interface Sent {
 }
 
 /** The outcome of a command, and the notice that describes it. */
-type Verdict = { isInDoubt: boolean; view: Node };
+type Verdict = { isInDoubt: boolean; isRecorded?: boolean; isConflict?: boolean; view: Node };
 
 /** A form control. `read` returns `undefined` if it is empty. */
 type Field = { node: HTMLElement; read: () => any; hint?: string };
 
 /** The context of a field. `isNeeded` is true if the field and all its ancestors are required. */
-type Within = { offer: Offer; name: string; isNeeded: boolean; depth: number };
+type Within = { offer: Offer; name: string; isNeeded: boolean; depth: number; order?: string[] };
 
 /** An addition has no `before`; a removal has no `after`. */
 type Change = { path: string[]; before?: any; after?: any };

@@ -118,6 +118,42 @@ export function heading({ here, query }, field, label) {
   return field ? h("a", { href }, label, isUp ? " ↑" : isDown && " ↓") : label;
 }
 
+/** @type {{ target: string, text: string } | undefined} The last count, for its later pages. */
+let counted;
+
+/**
+ * Shows how many rows match. A single page is its own count. Otherwise the server is asked once,
+ * without delaying the table, because a count reads all matches and may be refused.
+ * @param {Source} source
+ * @param {object} [more] Further parameters of the count. Without them, the source has none.
+ */
+export function rowCount({ api, query, signal }, more) {
+  const node = h("p.caption");
+  const target = varied(api, query, { order: "", limit: "", count: "true", ...more });
+  /** @type {Promise<string> | undefined} */
+  let total;
+  async function ask() {
+    const text = await request(target, {}, signal).then(
+      ({ groups }) => `, of ${count(groups[0]?.count ?? 0)} in total`,
+      ({ message }) => `. The total is unavailable: ${message}`);
+    if (!signal.aborted) counted = { target, text };
+    return text;
+  }
+  let draws = 0;
+  /** @type {(rows: number, isFirst: boolean, isLast: boolean) => Promise<void>} */
+  async function draw(rows, isFirst, isLast) {
+    const [own, isAll] = [++draws, isFirst && isLast];
+    const shown = count(rows, "row") + (isAll ? "" : " on this page");
+    if (isAll || !total) fill(node, shown);
+    if (isAll) total = counted = undefined;
+    if (isAll || !more) return;
+    total ??= !isFirst && counted?.target === target ? Promise.resolve(counted.text) : ask();
+    const text = await total;
+    if (own === draws) fill(node, shown, text);
+  }
+  return { node, draw };
+}
+
 /**
  * Renders query results, and keeps them up to date unless the query is a scan, which cannot be
  * live. The query string in the console's URL is passed to the server.
@@ -126,6 +162,7 @@ export function heading({ here, query }, field, label) {
 export async function results(source, drawEntities) {
   const { api, here, query, signal, columns = {} } = source;
   const [errorBox, found] = [h("div"), h("div")];
+  const total = rowCount(source, {});
   const asked = new URLSearchParams(query);
   if (!asked.has("limit")) asked.set("limit", String(PAGE));
   /** @type {(page: any) => void} */
@@ -139,6 +176,7 @@ export async function results(source, drawEntities) {
     const content = rows.length
       ? entities ? drawEntities?.(rows) : table(heads, cells)
       : empty(`No results${next || cursor ? " on this page" : ""}.`);
+    if (!groups) total.draw(rows.length, !cursor, !next);
     renew(found, warnings.map((/** @type {any} */ it) => notice("warn", it.message)),
       h("div.card", content),
       pages(cursor, next, (cursor) => varied(here, query, { cursor })));
@@ -155,7 +193,7 @@ export async function results(source, drawEntities) {
   } catch (error) {
     fill(errorBox, failure(error));
   }
-  return [errorBox, found];
+  return [errorBox, total.node, found];
 }
 
 /**

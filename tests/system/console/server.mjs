@@ -30,7 +30,7 @@ export async function serve(project, { token, settings, command = "serve" } = {}
     QUOKKA_HANDLERS__TIME_LIMIT: "10s",
     QUOKKA_COMMANDS__TIMEOUT: "25s",
     QUOKKA_CLUSTER__NODE: "node-1",
-    ...(!process.env.TEST_FROM_DISK && { QUOKKA_CONSOLE__ENABLED: "true" }),
+    QUOKKA_CONSOLE__ENABLED: "true",
     ...settings,
   };
   const flags = [command, "--config", "quokka.toml", "--listen", "127.0.0.1:0"];

@@ -30,6 +30,7 @@ const FILES: &[(&str, &str)] = files![
     "clock.js",
     "documents.js",
     "dom.js",
+    "editing.js",
     "entity.js",
     "failures.js",
     "form.js",
