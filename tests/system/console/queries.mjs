@@ -182,6 +182,12 @@ at("views/order?customer=ann", "a view is downloaded as CSV", {}, async (page) =
   assert.deepEqual(lines.map((line) => line.split(",")[0]), ['"o-2"']);
 });
 
+at("views/order?customer=cy&limit=1", "the rows of a view are counted", {}, async (page) => {
+  const order = { event: "jazz", category: "stalls", seats: [1], total: 700, customer: "cy" };
+  for (const id of ["o-3", "o-4"]) await server.send(`order/${id}/place`, order);
+  await sees(page, ".caption", /^1 row on this page, of 2 in total$/);
+});
+
 at("documents/product", "an aborted CSV is not saved", { failures: /ERR_/ }, async (page, t) => {
   const broken = createServer((_, response) => {
     response.writeHead(200, { "Content-Type": "text/csv" }).write('"entity_id"\r\n"desk"\r\n');
@@ -213,7 +219,8 @@ at("views/_product", "a generated view leads to its type", {}, async (page) => {
   assert.equal(await page.locator(".query").count(), 0);
 });
 
-at("send/memo/put?id=sent", "a schemaless document is put, patched, deleted", {}, async (page) => {
+const missing = { failures: /404/ };
+at("send/memo/put?id=sent", "any document is put, patched and deleted", missing, async (page) => {
   const stateAt = async (version) =>
     JSON.parse(await server.ask(`/v1/entities/memo/sent?version=${version}`)).state;
   for (const [at, [command, request]] of [
