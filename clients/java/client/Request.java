@@ -66,8 +66,8 @@ record Request(
 
   /** Checks that a header can carry the text unchanged. */
   static String printable(String text, String what) {
-    if (text.isEmpty() || text.chars().anyMatch(unit -> unit <= ' ' || unit > '~')) {
-      throw new IllegalArgumentException(what + " must be printable ASCII without spaces");
+    if (text == null || text.isEmpty() || text.chars().anyMatch(it -> it <= ' ' || it > '~')) {
+      throw new IllegalArgumentException(what + " must be a word of printable ASCII");
     }
     return text;
   }

@@ -79,7 +79,7 @@ public final class Command<R> {
     for (String name : List.of("entity_type", "entity_id", "command")) {
       fields.required(name, Codec.STRING);
     }
-    fields.optional("if_version", Codec.LONG.orNull());
+    fields.optional("if_version", Codec.LONG);
     return new Command<>(json, Codec.JSON);
   }
 

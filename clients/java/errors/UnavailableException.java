@@ -6,6 +6,6 @@ import java.util.List;
 @SuppressWarnings("serial")
 public final class UnavailableException extends QuokkaException {
   UnavailableException(List<Command<?>> commands, Throwable cause) {
-    super("unavailable, not applied: " + cause, commands, cause);
+    super(about(commands) + "no server is available: " + textOf(cause), commands, cause);
   }
 }

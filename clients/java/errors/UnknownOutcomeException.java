@@ -6,6 +6,9 @@ import java.util.List;
 @SuppressWarnings("serial")
 public final class UnknownOutcomeException extends QuokkaException {
   UnknownOutcomeException(List<Command<?>> commands, Throwable cause) {
-    super("outcome unknown: " + cause, commands, cause);
+    super(
+        about(commands) + "the outcome is unknown, so send it again: " + textOf(cause),
+        commands,
+        cause);
   }
 }

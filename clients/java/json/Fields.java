@@ -1,6 +1,7 @@
 package quokka;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.NullNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -30,54 +31,57 @@ final class Fields {
     return values == null ? null : Collections.unmodifiableMap(new LinkedHashMap<>(values));
   }
 
-  /** A copy of the set that has the name, or does not have it. */
-  static Set<String> with(Set<String> names, String name, boolean has) {
-    Set<String> changed = new HashSet<>(names);
-    if (has) {
-      changed.add(name);
-    } else {
-      changed.remove(name);
-    }
+  /** A copy of the extra fields in which this one is null, or is absent. */
+  static Map<String, JsonNode> withNull(Map<String, JsonNode> extras, String name, boolean isNull) {
+    Map<String, JsonNode> changed = new LinkedHashMap<>(extras);
+    changed.compute(name, (key, old) -> isNull ? NullNode.getInstance() : null);
     return changed;
   }
 
   /** Reads the fields of one object. */
   static final class Reader {
     private final JsonNode json;
-    private final Set<String> named = new HashSet<>();
-    /** The optional fields that were present as null. */
-    final Set<String> nulls = new HashSet<>();
+    private final Set<String> taken = new HashSet<>();
 
     Reader(JsonNode json) {
       this.json = json;
     }
 
     <T> T required(String name, Codec<T> codec) {
-      named.add(name);
+      taken.add(name);
       try {
         return codec.read(Json.field(json, name));
       } catch (IllegalArgumentException e) {
-        throw new IllegalArgumentException(name + ": " + e.getMessage(), e);
+        String fault = json.has(name) ? ": " + e.getMessage() : " is required";
+        throw new IllegalArgumentException(name + fault, e);
       } catch (ArithmeticException e) {
         throw new ArithmeticException(name + ": " + e.getMessage());
       }
     }
 
+    /** A null counts as absent, except for untyped values. */
     <T> T optional(String name, Codec<T> codec) {
-      T value = json.has(name) ? required(name, codec) : null;
-      if (value == null && json.has(name)) {
-        nulls.add(name);
-      }
-      return value;
+      taken.add(name);
+      boolean isThere = codec == Codec.JSON ? json.has(name) : json.hasNonNull(name);
+      return isThere ? required(name, codec) : null;
     }
 
-    /** Skips fields of another type, which a newer schema may have declared, but no overflow. */
-    <T> Map<String, T> others(Codec<T> codec) {
+    /** Leaves a null to the extra fields, so that it differs from an absent field. */
+    <T> T nullable(String name, Codec<T> codec) {
+      return json.hasNonNull(name) ? required(name, codec) : null;
+    }
+
+    /**
+     * The remaining fields, except the declared ones and those of another type, which a newer
+     * schema may declare.
+     */
+    <T> Map<String, T> others(Codec<T> codec, String... declared) {
       Map<String, T> others = new LinkedHashMap<>();
       for (String name : (Iterable<String>) json::fieldNames) {
         try {
-          if (!named.contains(name)) {
+          if (!taken.contains(name) && !List.of(declared).contains(name)) {
             others.put(name, codec.read(json.get(name)));
+            taken.add(name);
           }
         } catch (IllegalArgumentException e) {
           continue;
@@ -105,9 +109,9 @@ final class Fields {
       }
     }
 
-    /** Writes null for those of the fields that have no value. */
-    void nulls(Set<String> names) {
-      names.stream().filter(name -> !json.has(name)).sorted().forEach(json::putNull);
+    /** Writes those of the fields that have no other value. */
+    void extras(Map<String, JsonNode> extras) {
+      extras.forEach((name, value) -> json.putIfAbsent(name, Json.of(value)));
     }
 
     <T> void others(Codec<T> codec, Map<String, T> others) {

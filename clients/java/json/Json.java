@@ -1,25 +1,23 @@
 package quokka;
 
 import com.fasterxml.jackson.core.JsonGenerator;
+import com.fasterxml.jackson.databind.BeanDescription;
 import com.fasterxml.jackson.databind.DeserializationFeature;
+import com.fasterxml.jackson.databind.JavaType;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.JsonSerializer;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.SerializationConfig;
 import com.fasterxml.jackson.databind.SerializerProvider;
 import com.fasterxml.jackson.databind.json.JsonMapper;
 import com.fasterxml.jackson.databind.module.SimpleModule;
+import com.fasterxml.jackson.databind.module.SimpleSerializers;
 import com.fasterxml.jackson.databind.node.JsonNodeFactory;
 import com.fasterxml.jackson.databind.node.MissingNode;
 import com.fasterxml.jackson.databind.node.NullNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
 import java.io.UncheckedIOException;
-import java.time.temporal.Temporal;
-import java.util.Optional;
-import java.util.OptionalDouble;
-import java.util.OptionalInt;
-import java.util.OptionalLong;
-import java.util.stream.Stream;
 
 /** Converts values that have no schema. */
 public final class Json {
@@ -27,31 +25,46 @@ public final class Json {
   static final ObjectMapper MAPPER =
       JsonMapper.builder()
           .nodeFactory(new JsonNodeFactory(true))
-          .addModule(refusals())
+          .addModule(specialValues())
           .enable(DeserializationFeature.FAIL_ON_TRAILING_TOKENS)
           .build();
 
   private Json() {}
 
-  /** Jackson would write these as beans, or ask for a module that callers cannot add. */
-  private static SimpleModule refusals() {
-    var refusal =
-        new JsonSerializer<Object>() {
-          @Override
-          public void serialize(Object value, JsonGenerator json, SerializerProvider provider) {
-            String type = value.getClass().getName();
-            throw new IllegalArgumentException("pass a string or a number instead of " + type);
+  /** The values that Jackson would write as beans, or only with a module. */
+  private static final class SpecialValues extends SimpleSerializers {
+    private static final long serialVersionUID = 1;
+
+    @Override
+    public JsonSerializer<?> findSerializer(
+        SerializationConfig config, JavaType type, BeanDescription description) {
+      String name = type.getRawClass().getName();
+      boolean isJackson3 = name.startsWith("tools.jackson.databind.node.");
+      if (!isJackson3 && !name.startsWith("java.time.") && !name.startsWith("java.util.Optional")) {
+        return null;
+      }
+      return new JsonSerializer<Object>() {
+        @Override
+        public void serialize(Object value, JsonGenerator json, SerializerProvider provider)
+            throws IOException {
+          if (!isJackson3) {
+            throw new IllegalArgumentException("pass a string or a number instead of " + name);
           }
-        };
+          json.writeObject(MAPPER.readTree(value.toString()));
+        }
+      };
+    }
+  }
+
+  private static SimpleModule specialValues() {
     SimpleModule module = new SimpleModule();
-    Stream.of(Optional.class, OptionalInt.class, OptionalLong.class, OptionalDouble.class)
-        .forEach(type -> module.addSerializer(type, refusal));
-    return module.addSerializer(Temporal.class, refusal);
+    module.setSerializers(new SpecialValues());
+    return module;
   }
 
   /**
-   * Converts a map, a list, a scalar, or anything else that Jackson can write. The result is a
-   * copy.
+   * Converts a map, a list, a scalar, a node of Jackson 2 or 3, or anything else that Jackson can
+   * write. The result is a copy.
    *
    * @throws IllegalArgumentException if JSON cannot represent the value, such as NaN
    */

@@ -23,13 +23,13 @@ public sealed class Expression<T> permits Field {
   }
 
   /** Sorts by it, smallest first. */
-  public final Order ascending() {
-    return new Order(toString());
+  public final SortKey ascending() {
+    return new SortKey(toString());
   }
 
   /** Sorts by it, largest first. */
-  public final Order descending() {
-    return new Order("-" + this);
+  public final SortKey descending() {
+    return new SortKey("-" + this);
   }
 
   final boolean isAggregate() {

@@ -1,5 +1,6 @@
 package quokka;
 
+import com.fasterxml.jackson.annotation.JsonValue;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.util.Set;
 
@@ -34,6 +35,11 @@ public final class Group {
       throw new IllegalArgumentException("the query did not request " + expression);
     }
     return expression.codec.orNull().decode(value);
+  }
+
+  @JsonValue
+  Object toPlainJson() {
+    return Json.plain(json);
   }
 
   @Override

@@ -36,7 +36,7 @@ public record Page<T>(
             in ->
                 new Warning(
                     in.required("code", Codec.STRING),
-                    in.optional("field", Codec.STRING.orNull()),
+                    in.optional("field", Codec.STRING),
                     in.required("message", Codec.STRING)));
   }
 

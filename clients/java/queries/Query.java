@@ -45,7 +45,7 @@ public final class Query<T> {
   }
 
   /** Adds sort keys. */
-  public Query<T> orderBy(Order... keys) {
+  public Query<T> orderBy(SortKey... keys) {
     return with(added("order", Arrays.stream(keys).map(key -> key.text)));
   }
 

@@ -83,6 +83,11 @@ final class Checks {
     // An application's own mapper uses the same names.
     same(tree, json(JSON.writeValueAsString(JSON.treeToValue(tree, ViewState.class))));
 
+    // An outdated client must not erase the fields that it does not know.
+    JsonNode newer = json("{'new':[1],'open':{'a':1,'new':'text'},'left':{'new':null}}");
+    same(newer, ViewTree.fromJson(ViewState.fromJson(newer)).toBuilder().build().toJson());
+    same(Map.of("a", 1L), ViewState.fromJson(newer).open().others());
+
     ObjectNode names = (ObjectNode) json("{'type':1,'a-b':2,'__proto__':3}");
     for (String name : List.of("", "class", "$ref", "a\"b", "a\\b", "a\nb", "\ud83d\ude00")) {
       names.put(name, names.size());
@@ -99,6 +104,7 @@ final class Checks {
 
   private static void unsetFieldsAreNotSent() throws IOException {
     same(json("{}"), ViewMeasures.builder().label(null).weight(null).build().toJson());
+    same(json("{}"), ViewMeasures.fromJson(json("{'label':null}")).toJson());
     ViewMeasures cleared = ViewMeasures.builder().series(List.of()).weightToNull().build();
     same(json("{'series':[],'weight':null}"), cleared.toJson());
     same(json("{'series':[],'weight':1.0E20}"), cleared.toBuilder().weight(1e20).build().toJson());
@@ -124,7 +130,7 @@ final class Checks {
     List<Object> cycle = new ArrayList<>();
     cycle.add(cycle);
     for (Object bad : List.of(Double.NaN, List.of(1f / 0), cycle, new Object(), Optional.of(1))) {
-      fails(IllegalArgumentException.class, () -> quokka.item("i").touch(bad));
+      fails(IllegalArgumentException.class, () -> quokka.item("i").touch(Map.of("a", bad)));
     }
     var notANumber = ViewMeasures.builder().weight(Double.NaN).build();
     fails(IllegalArgumentException.class, () -> view.measures(notANumber));
@@ -136,7 +142,6 @@ final class Checks {
     fails(IllegalArgumentException.class, () -> Command.parse("{}"));
     same(0, REQUESTS.size());
 
-    // An option is never taken for an untyped request.
     Command<JsonNode> touch = quokka.item("i").touchCommand(CommandOption.id("t-1"));
     same(Optional.of("t-1"), touch.id());
     same(json("null"), touch.request());

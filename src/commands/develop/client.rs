@@ -18,7 +18,7 @@ Examples:
   # Generate a Python client for the modules of another project
   quokka client python --to quokka --entities ../shop/entities --views ../shop/views
   # Generate a Java client in a Maven project
-  quokka client java --to src/main/java --package com.example.quokka
+  quokka client java --entities ../shop/entities --to src/main/java --package com.shop.quokka
   # Exit with 1 if the Go client is out of date
   quokka client go --to internal/quokka --check";
 
@@ -71,7 +71,13 @@ pub(crate) async fn run(args: &ClientArgs) -> anyhow::Result<()> {
             let package = args.package.clone().unwrap_or_default();
             let (directory, files) =
                 (package.directory(&args.to), java::files(&declared, &package));
-            return generate::replace_all(&directory, "java", files, args.types.check);
+            let obsolete = generate::obsolete(&directory, "java", &files)?;
+            ensure!(
+                obsolete.is_empty() || config.entities.path.is_some(),
+                "{} has a client for other entity types; name their directory with --entities",
+                directory.display()
+            );
+            return generate::replace(&directory, files, &obsolete, args.types.check);
         }
     };
     generate::update(&args.to, files, args.types.check)

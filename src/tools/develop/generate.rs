@@ -24,35 +24,35 @@ pub(crate) fn declarations(declared: &Declared) -> Files {
 
 /// Updates the files and prints which changed. With `only_check`, fails if any is outdated.
 pub(crate) fn update(directory: &Path, files: Files, only_check: bool) -> anyhow::Result<()> {
-    apply(directory, &outdated(directory, files)?, &[], only_check)
+    replace(directory, files, &[], only_check)
 }
 
-/// Like [`update`] for a varying set of files. It also removes the generated files with this
-/// extension that are no longer in the set.
-pub(crate) fn replace_all(
+/// The generated files with this extension that are not among `files`.
+pub(crate) fn obsolete(
     directory: &Path,
     extension: &str,
-    files: Vec<(String, String)>,
-    only_check: bool,
-) -> anyhow::Result<()> {
-    let mut obsolete = Vec::new();
+    files: &[(String, String)],
+) -> anyhow::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten() {
         let path = entry?.path();
         let is_kept = files.iter().any(|(name, _)| path.ends_with(name));
         if !is_kept && path.extension().is_some_and(|it| it == extension) {
             let text = quokka_platform::text_file::read(&path).unwrap_or_default();
-            obsolete.extend(is_generated(&text).then_some(path));
+            found.extend(is_generated(&text).then_some(path));
         }
     }
-    apply(directory, &outdated(directory, files)?, &obsolete, only_check)
+    Ok(found)
 }
 
-fn apply(
+/// Like [`update`], and also removes the obsolete files.
+pub(crate) fn replace(
     directory: &Path,
-    changed: &[(PathBuf, String)],
+    files: Vec<(impl AsRef<Path>, String)>,
     obsolete: &[PathBuf],
     only_check: bool,
 ) -> anyhow::Result<()> {
+    let changed = outdated(directory, files)?;
     let written: Vec<PathBuf> = changed.iter().map(|(path, _)| path.clone()).collect();
     let all = [&written, obsolete].concat();
     if all.is_empty() {

@@ -120,5 +120,12 @@ fn a_java_package_loses_only_its_obsolete_generated_files() {
     let exists = |name| project.path().join("src/com/shop").join(name).exists();
     assert_eq!(files.map(exists), [false, true, true, true]);
 
+    let elsewhere = Project::with(&[]);
+    let root = project.path().join("src");
+    let mistaken = ["client", "java", "--to", root.to_str().unwrap(), "--package", "com.shop"];
+    project.write("src/com/shop/OldRef.java", &project.read("src/com/shop/AccountRef.java"));
+    has(&elsewhere.run(&mistaken, 1), &["name their directory with --entities"]);
+    assert!(exists("OldRef.java"));
+
     has(&project.run(&["client", "go", "--to", "go", "--package", "a"], 1), &["only for java"]);
 }

@@ -285,13 +285,16 @@ fn field_constants<'a>(
 fn command_methods(command: &Command, call: &str, build: &str, rejection: Option<&str>) -> String {
     let (name, request) = (&command.name, JavaType::of(&command.request));
     let mut forms = Vec::new();
-    if command.request != Type::Null {
-        let (declared, json) = match request.boxed.as_str() {
-            "JsonNode" => ("Object", "Json.of(request)".to_owned()),
-            "Map<String, JsonNode>" => ("Map<String, ?>", "Json.of(request)".to_owned()),
-            _ => (request.present(), format!("{}.write(request)", request.codec)),
-        };
-        forms.push((format!("{declared} request, "), "request, ", json));
+    let form = |declared: &str, json: String| (format!("{declared} request, "), "request, ", json);
+    match request.boxed.as_str() {
+        _ if command.request == Type::Null => {}
+        // With `Object`, a command id that was passed as a string would become the request.
+        "JsonNode" | "Map<String, JsonNode>" => {
+            forms.extend(
+                ["Map<String, ?>", "JsonNode"].map(|it| form(it, "Json.of(request)".into())),
+            );
+        }
+        _ => forms.push(form(request.present(), format!("{}.write(request)", request.codec))),
     }
     if command.request.allows_null() {
         forms.push((String::new(), "", "Json.of(null)".to_owned()));

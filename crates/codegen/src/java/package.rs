@@ -31,7 +31,7 @@ pub(super) const COMMON: &[(&str, &str)] = sources! {
     errors: QuokkaException RefusedException RejectedException UnavailableException
         UnknownOutcomeException UnreadableException;
     json: Codec Fields Json;
-    queries: Expression Field Filter Group Order Page Query Selection;
+    queries: Expression Field Filter Group Page Query Selection SortKey;
     streams: Feed FeedEvent FeedPage Subscription Watch;
 };
 

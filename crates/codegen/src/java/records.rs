@@ -66,47 +66,49 @@ fn components(record: &Record) -> Vec<Component> {
     let mut scope = Scope::default();
     let wanted = record.members.iter().map(|member| &member.name);
     let names = scope.take_all(wanted, camel("builder toBuilder toJson toPlainJson"));
-    let (nulls, mut has_nulls) = (scope.take("nullFields"), false);
-    let mut all = Vec::new();
+    let extras = scope.take("extraFields");
+    let (mut all, mut nullable_keys) = (Vec::new(), String::new());
     for (member, name) in record.members.iter().zip(names) {
         let mut component = of_member(member, name);
-        if !member.is_required && JavaType::of(&member.holds).is_nullable {
+        if is_optional_and_nullable(member) {
             let set_null = scope.take(&format!("{}ToNull", component.name.trim_end_matches('_')));
-            component.setters = nullable_setters(&component, &member.name, &set_null, &nulls);
-            has_nulls = true;
+            component.setters = nullable_setters(&component, &member.name, &set_null, &extras);
+            nullable_keys += &format!(", {}", quoted(&member.name));
         }
         all.push(component);
     }
-    if has_nulls {
-        all.push(Component {
-            name: nulls,
-            declared: "Set<String>".into(),
-            boxed: "Set<String>".into(),
-            about: "The JSON names of the optional fields that are null instead of absent.".into(),
-            initial: Some("Set.of()"),
-            checked: "Set.copyOf($)".into(),
-            read: "in.nulls".into(),
-            write: "out.nulls($)".into(),
-            setters: String::new(),
-        });
-    }
     if let Some(others) = &record.others {
         let JavaType { boxed, codec, .. } = JavaType::of(others);
-        let (name, boxed) = (scope.take("others"), format!("Map<String, {boxed}>"));
-        let about = "All additional fields.";
         all.push(Component {
-            setters: setter(&name, &boxed, about, ""),
-            checked: format!("Fields.copy({})", required("$", &name)),
-            name,
-            declared: boxed.clone(),
-            boxed,
-            about: about.into(),
-            initial: Some("Map.of()"),
-            read: format!("in.others({codec})"),
+            read: format!("in.others({codec}{nullable_keys})"),
             write: format!("out.others({codec}, $)"),
+            ..of_map(scope.take("others"), &boxed, "The additional fields that the schema allows.")
         });
     }
+    let about = "What the other components cannot hold, so that it survives being written back: \
+        undeclared fields, and optional ones that are null instead of absent.";
+    all.push(of_map(extras, "JsonNode", about));
     all
+}
+
+fn is_optional_and_nullable(member: &Member) -> bool {
+    !member.is_required && JavaType::of(&member.holds).is_nullable
+}
+
+/// A component for the fields that no earlier one has taken.
+fn of_map(name: String, values: &str, about: &str) -> Component {
+    let boxed = format!("Map<String, {values}>");
+    Component {
+        setters: setter(&name, &boxed, about, ""),
+        checked: format!("Fields.copy({})", required("$", &name)),
+        name,
+        declared: boxed.clone(),
+        boxed,
+        about: about.into(),
+        initial: Some("Map.of()"),
+        read: "in.others(Codec.JSON)".into(),
+        write: "out.extras($)".into(),
+    }
 }
 
 fn of_member(member: &Member, name: String) -> Component {
@@ -134,11 +136,12 @@ fn of_member(member: &Member, name: String) -> Component {
     });
     let about = escaped(&about.join(" "));
     let presence = if member.is_required { "required" } else { "optional" };
+    let reader = if is_optional_and_nullable(member) { "nullable" } else { presence };
     // `$` is taken by the value.
     let (key, codec) = (quoted(&member.name).replace('$', "\\044"), &holds.codec);
     Component {
         setters: setter(&name, &declared, &about, ""),
-        read: format!("in.{presence}({key}, {codec})"),
+        read: format!("in.{reader}({key}, {codec})"),
         write: format!("out.{presence}({key}, {codec}, $)"),
         name,
         declared,
@@ -150,10 +153,11 @@ fn of_member(member: &Member, name: String) -> Component {
 }
 
 /// Passing `null` unsets a field, so that a value that was not given never erases a stored one.
-fn nullable_setters(component: &Component, key: &str, set_null: &str, nulls: &str) -> String {
+fn nullable_setters(component: &Component, key: &str, set_null: &str, extras: &str) -> String {
     let (Component { name, declared, about, .. }, key) = (component, quoted(key));
-    let mark =
-        |is_null| format!("      this.{nulls} = Fields.with(this.{nulls}, {key}, {is_null});\n");
+    let mark = |is_null| {
+        format!("      this.{extras} = Fields.withNull(this.{extras}, {key}, {is_null});\n")
+    };
     let (unset, set) = (setter(name, declared, about, &mark(false)), mark(true));
     format!(
         "{unset}
@@ -169,16 +173,30 @@ fn nullable_setters(component: &Component, key: &str, set_null: &str, nulls: &st
 fn plain_record(name: &str, about: String, components: &[Component]) -> String {
     let tags = components.iter().map(|it| format!("@param {} {}", it.name, it.about));
     let about = javadoc("", &[about].into_iter().chain(tags).collect::<Vec<_>>());
-    let list = components.iter().map(|it| format!("\n    {} {}", it.declared, it.name));
-    let list = list.collect::<Vec<_>>().join(",");
-    let mut checks = each(components, |it| match it.declared == it.boxed && it.checked != "$" {
+    let parameters = |components: &[Component]| {
+        let list = components.iter().map(|it| format!("\n    {} {}", it.declared, it.name));
+        list.collect::<Vec<_>>().join(",")
+    };
+    let checks = each(components, |it| match it.declared == it.boxed && it.checked != "$" {
         true => format!("    {} = {};\n", it.name, it.checked.replace('$', &it.name)),
         false => String::new(),
     });
-    if !checks.is_empty() {
-        checks = format!("\n  public {name} {{\n{checks}  }}\n");
-    }
-    format!("{about}public record {name}({list}) {{\n{checks}")
+    let declared = &components[..components.partition_point(|it| it.initial.is_none())];
+    let (all, declared) = (parameters(components), parameters(declared).replace('\n', "\n  "));
+    let arguments = Vec::from_iter(components.iter().map(|it| it.initial.unwrap_or(&it.name)));
+    let arguments = arguments.join(", ");
+    format!(
+        "{about}public record {name}({all}) {{
+
+  public {name} {{
+{checks}  }}
+
+  /** Takes only the fields that the schema names. */
+  public {name}({declared}) {{
+    this({arguments});
+  }}
+"
+    )
 }
 
 /// A class with the methods of a record, whose constructor takes the builder.

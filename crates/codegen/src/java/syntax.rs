@@ -20,7 +20,7 @@ pub(super) const LIBRARY_TYPES: &str = "Quokka Catalog ArithmeticException AutoC
     JsonCreator JsonNode JsonValue RuntimeException StackOverflowError StringBuilder \
     SuppressWarnings";
 
-const IMPORTS: [&str; 8] = [
+const IMPORTS: [&str; 7] = [
     "com.fasterxml.jackson.annotation.JsonCreator",
     "com.fasterxml.jackson.annotation.JsonValue",
     "com.fasterxml.jackson.databind.JsonNode",
@@ -28,7 +28,6 @@ const IMPORTS: [&str; 8] = [
     "java.time.Instant",
     "java.util.List",
     "java.util.Map",
-    "java.util.Set",
 ];
 
 /// The identifiers in a text, outside of its comments and strings.

@@ -1,13 +1,13 @@
 package quokka;
 
 /** A sort key of a query, such as {@code PRICE.descending()}. */
-public final class Order {
+public final class SortKey {
   /** The best matches of {@link Query#search} first. */
-  public static final Order RANK = new Order("-$score");
+  public static final SortKey RANK = new SortKey("-$score");
 
   final String text;
 
-  Order(String text) {
+  SortKey(String text) {
     this.text = text;
   }
 }
