@@ -388,6 +388,23 @@ async fn no_line_overtakes_one_that_got_503() {
 }
 
 #[tokio::test]
+async fn requests_shrink_until_an_overloaded_server_accepts_them() {
+    let mut fixture = Fixture::new();
+    let lines = (0..300).map(|at| format!("a{},{}\n", at % 100, at / 100 + 1));
+    fixture.write("in.csv", format!("account,amount\n{}", lines.collect::<String>()));
+    let front = Front::before(fixture.url.clone(), |_, body| {
+        let lines = body.split(|byte| *byte == b'\n').count();
+        (lines > 20).then(|| (200, "{\"status\":503,\"code\":\"overloaded\"}\n".repeat(lines)))
+    });
+    let front = front.await;
+    fixture.url = front.url.clone();
+    fixture.send("in.csv", DEPOSIT, 0, "300 new, 0 already recorded").await;
+    for account in 0..100 {
+        assert_eq!(fixture.amounts(&format!("a{account}")).await, [1, 2, 3]);
+    }
+}
+
+#[tokio::test]
 async fn permission_for_one_command_is_enough() {
     let (token, section) = new_token("payroll", "payer");
     let fixture = Fixture::with(|mut setup, directory| {

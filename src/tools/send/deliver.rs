@@ -7,9 +7,10 @@
 use super::ids::next_try;
 use super::lines::{Line, Target};
 use super::link::{Attempt, Link};
+use super::pace::Pace;
 use indicatif::ProgressBar;
 use quokka_platform::backoff::Backoff;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 const FIRST_WAIT: Duration = Duration::from_millis(50);
@@ -36,6 +37,7 @@ pub(super) enum Outcome {
 
 pub(super) struct Courier {
     pub link: Link,
+    pub pace: Pace,
     /// How long to keep retrying while no line gets an outcome.
     pub deadline: Duration,
     pub bar: ProgressBar,
@@ -46,39 +48,47 @@ impl Courier {
     pub(super) async fn deliver(&mut self, lines: &[Line]) -> (Vec<Outcome>, Result<(), String>) {
         let mut outcomes = vec![Outcome::NotSent; lines.len()];
         for round in rounds(lines) {
-            if let Err(reason) = self.settle(lines, round, &mut outcomes).await {
+            if let Err(reason) = self.settle(lines, round.into(), &mut outcomes).await {
                 return (outcomes, Err(reason));
             }
         }
         (outcomes, Ok(()))
     }
 
+    /// Sends the lines of one round. Retries go last, so that a line that keeps failing does not
+    /// block the others.
     async fn settle(
         &mut self,
         lines: &[Line],
-        mut open: Vec<usize>,
+        mut open: VecDeque<usize>,
         outcomes: &mut [Outcome],
     ) -> Result<(), String> {
         let mut backoff = Backoff::between(FIRST_WAIT, WAIT_MAX);
         let (mut since, mut stop) = (Instant::now(), None);
         loop {
-            let texts: Vec<&str> = open.iter().map(|at| lines[*at].text.as_str()).collect();
-            let attempts = match lines[open[0]].to {
+            let sent = Vec::from_iter(open.drain(..open.len().min(self.pace.lines_max())));
+            let texts: Vec<&str> = sent.iter().map(|at| lines[*at].text.as_str()).collect();
+            let began = Instant::now();
+            let attempts = match lines[sent[0]].to {
                 Target::Bundle => vec![self.link.bundle(texts[0]).await],
                 Target::Entity(_) | Target::New => self.link.commands(&texts).await,
             };
+            let is_retried =
+                |it: &&Attempt| matches!(it, Attempt::Busy { .. } | Attempt::Unknown(_));
+            let failed = attempts.iter().filter(is_retried).count();
+            self.pace.record(sent.len(), failed, began.elapsed());
             let (mut retry_after, mut last) = (Duration::ZERO, String::new());
-            for (at, attempt) in std::mem::take(&mut open).into_iter().zip(attempts) {
+            for (at, attempt) in sent.into_iter().zip(attempts) {
                 let is_in_doubt = matches!(outcomes[at], Outcome::Unknown);
                 let describe = || format!("line {}: {}", lines[at].number, attempt.reason());
                 match &attempt {
                     Attempt::Busy { wait, .. } => {
                         (retry_after, last) = (retry_after.max(*wait), describe());
-                        open.push(at);
+                        open.push_back(at);
                     }
                     Attempt::Unknown(_) => {
                         (outcomes[at], last) = (Outcome::Unknown, describe());
-                        open.push(at);
+                        open.push_back(at);
                     }
                     Attempt::Barred(_) => stop = stop.or(Some(describe())),
                     Attempt::Refused { .. } if is_in_doubt => {
@@ -95,9 +105,15 @@ impl Courier {
                     }
                 }
             }
+            if stop.is_some() {
+                open.retain(|at| matches!(outcomes[*at], Outcome::Unknown));
+            }
             if open.is_empty() {
                 self.bar.set_message("");
                 return stop.map_or(Ok(()), Err);
+            } else if failed == 0 {
+                self.bar.set_message("");
+                continue;
             }
             let wait = backoff.next_delay().max(retry_after);
             if since.elapsed().saturating_add(wait) > self.deadline {
@@ -158,7 +174,8 @@ impl Courier {
     }
 }
 
-/// Groups line indexes into requests. A bundle is sent alone, after all lines that precede it.
+/// Groups the indexes of lines that may run in any order. A bundle is sent alone, after all lines
+/// that precede it.
 fn rounds(lines: &[Line]) -> Vec<Vec<usize>> {
     let mut rounds: Vec<Vec<usize>> = Vec::new();
     let (mut first, mut next_of) = (0, HashMap::new());

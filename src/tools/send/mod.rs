@@ -5,8 +5,8 @@
 //!
 //! `file` reads records from `text` and `table`, and `screen` fails on ambiguous ones. `requests`
 //! makes each a command: CSV by its `layout` of `columns`, and JSON with `extended_json`. `lines`
-//! gives them ids from `ids`, `deliver` sends them over a `link` until each has an outcome, and
-//! `refused` writes the lines that must be fixed.
+//! gives them ids from `ids`, `deliver` sends them over a `link`, at the server's `pace`, until
+//! each has an outcome, and `refused` writes the lines that must be fixed.
 
 mod columns;
 mod deliver;
@@ -19,6 +19,7 @@ mod json_ids;
 mod layout;
 mod lines;
 mod link;
+mod pace;
 mod printable;
 mod refused;
 mod requests;
