@@ -197,6 +197,11 @@ impl RequestError {
     }
 }
 
+/// What to append to the `detail` of an error response, if the server knows a similar name.
+pub(crate) fn suggestion(problem: &Value) -> String {
+    problem["nearest"].as_str().map(|name| format!("; did you mean {name:?}?")).unwrap_or_default()
+}
+
 impl std::error::Error for RequestError {}
 
 impl fmt::Display for RequestError {
@@ -207,7 +212,12 @@ impl fmt::Display for RequestError {
             && let (Some(code), Some(detail)) =
                 (problem["code"].as_str(), problem["detail"].as_str())
         {
-            write!(f, "{url} returned {} {code}: {detail}", status.as_u16())?;
+            write!(
+                f,
+                "{url} returned {} {code}: {detail}{}",
+                status.as_u16(),
+                suggestion(&problem)
+            )?;
             if code == "unauthenticated" {
                 write!(f, "; pass the token with --token or QUOKKA_TOKEN")?;
             }

@@ -7,10 +7,15 @@ use crate::tools::terminal::print;
 use anyhow::bail;
 use clap::Args;
 use hyper::Method;
-use quokka_core::{CommandId, Json};
+use quokka_core::{CommandId, CommandName, Json, spelling};
 use quokka_platform::xid;
 use serde::Deserialize;
+use serde_json::Value;
 use serde_json::value::RawValue;
+
+/// From this similarity on, an unknown name is taken for a typo. The server also suggests names
+/// that are merely related, such as `refund` for `refund_all`.
+const TYPO_SIMILARITY_MIN: f64 = 0.7;
 
 pub(crate) const EXAMPLES: &str = "\
 It prints the handler's response, and exits with 1 if the command is rejected or fails. Without
@@ -57,6 +62,12 @@ pub(crate) fn json(text: &str) -> Result<Json, String> {
     Json::canonical(text.as_bytes()).map_err(|error| format!("it is not JSON: {error}"))
 }
 
+/// The server does not reveal internal commands: it responds as for any unknown name.
+fn may_be_internal(command: &str, problem: &Value) -> bool {
+    let corrected = spelling::nearest(command, problem["nearest"].as_str(), TYPO_SIMILARITY_MIN);
+    CommandName::new(command).is_ok() && corrected.is_none()
+}
+
 pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     let client = args.server.client()?;
     let [name, id, command] = [&args.entity.0, &args.entity.1, &args.command].map(|it| escaped(it));
@@ -81,7 +92,9 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
                     bail!("nothing has run: another command or request has used the id {key}")
                 }
                 Some("rejected") => bail!("the command was rejected: {}", problem["rejection"]),
-                Some("unknown-command") if !args.internal => {
+                Some("unknown-command")
+                    if !args.internal && may_be_internal(&args.command, &problem) =>
+                {
                     bail!("{error}\nif the command is internal, add --internal")
                 }
                 _ if problem["status"] == 500 => {
@@ -102,4 +115,24 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
         eprintln!("{name}/{id} is at version {version}");
     }
     print(if args.server.json { &text } else { response.get() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_typo_or_an_invalid_name_is_not_an_internal_command() {
+        for (command, nearest, expected) in [
+            ("settle", None, true),
+            ("refund_all", Some("refund"), true),
+            ("lik", Some("like"), false),
+            ("despoit", Some("deposit"), false),
+            ("Settle", None, false),
+        ] {
+            let problem = json!({ "nearest": nearest });
+            assert_eq!(may_be_internal(command, &problem), expected, "{command}");
+        }
+    }
 }

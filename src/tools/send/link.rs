@@ -2,7 +2,7 @@
 //! effect. It never retries.
 
 use super::printable::printable;
-use crate::tools::client::Client;
+use crate::tools::client::{Client, suggestion};
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -222,5 +222,5 @@ fn classify(status: u64, response: &Value) -> Attempt {
 fn fault(problem: &Value) -> String {
     let parts = ["/code", "/rejection/code", "/detail", "/handler/message"].into_iter();
     let parts: Vec<&str> = parts.filter_map(|pointer| problem.pointer(pointer)?.as_str()).collect();
-    printable(&parts.join(": "))
+    printable(&(parts.join(": ") + &suggestion(problem)))
 }

@@ -73,6 +73,25 @@ async fn errors_for_unknown_names_list_the_available_ones() {
     );
 }
 
+#[test]
+fn subcommands_suggest_the_nearest_name() {
+    let (db, directory) = (TestDb::sqlite().unwrap(), tempfile::tempdir().unwrap());
+    let server = db.setup().start();
+    let file = directory.path().join("in.jsonl");
+    let line = json!({"entity_type": "account", "entity_id": "a", "command": "despoit"});
+    std::fs::write(&file, line.to_string()).unwrap();
+    for (arguments, nearest) in [
+        (&["run", "account/a", "despoit"][..], "deposit"),
+        (&["run", "acount/a", "deposit"], "account"),
+        (&["get", "acount/a"], "account"),
+        (&["send", file.to_str().unwrap(), "--batch", "b"], "deposit"),
+    ] {
+        let (succeeded, printed) = db.setup().env("QUOKKA_URL", &server.base).run(arguments);
+        assert!(printed.contains(&format!("did you mean {nearest:?}?")), "{printed}");
+        assert!(!succeeded && !printed.contains("--internal"), "{printed}");
+    }
+}
+
 fn check(storage: &str, directory: &Path) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_quokka"))
         .args(["check", "--storage", storage, "--entities"])
