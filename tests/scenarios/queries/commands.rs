@@ -172,6 +172,24 @@ async fn errors_in_query_name_the_file_and_the_fix() {
     assert!(is_valid && output.contains("strings over 255 characters"), "{output}");
 }
 
+#[tokio::test]
+async fn startup_warns_about_wrong_types_and_only_check_about_missing_bounds() {
+    let db = TestDb::sqlite().unwrap();
+    let code = items(
+        "const [integer, string] = [{ type: 'integer' }, { type: 'string' }];
+        export const state = { properties: { a: integer, b: integer, c: string, d: string,
+          name: string, at: { ...string, format: 'date-time' } } };
+        export const query = { columns: { c: 'integer', d: 'integer' },
+          indexes: [['a', 'b'], ['name', 'at']] };",
+    );
+    let (_, output) = code.on(&db).run(&["check"]);
+    assert!(output.contains("(set minimum and maximum) in a, b, which"), "{output}");
+    assert_eq!(output.matches("the schema allows").count(), 4, "{output}");
+    let server = code.on(&db).start();
+    server.has_logged("not an integer of up to 64 bits in c, d, which").await;
+    assert_eq!(server.log().matches("the schema allows").count(), 1, "{}", server.log());
+}
+
 #[test]
 fn a_rust_type_can_be_queryable() {
     use quokka_handler::{HandlerSet, RandomKey};

@@ -70,7 +70,9 @@ pub fn check(config: Settings) -> BoxFuture<'static, Result<String, ServeError>>
             let (entity_type, version) = (handlers.entity_type(), handlers.version());
             lines.push(format!("  {entity_type} ({version}): {}", commands.join(", ")));
         }
-        let unfit = handlers.values().flat_map(|handlers| generated::warnings(&**handlers));
+        let unfit = handlers.values().flat_map(|code| {
+            generated::warnings(&**code).into_iter().chain(generated::missing_bounds(&**code))
+        });
         let unfit = unfit.chain(uses_graph::hidden_rejections(&handlers));
         let lints = handlers.values().flat_map(|handlers| handlers.warnings()).cloned();
         lines.extend(lints.chain(unfit).map(|warning| format!("warning: {warning}")));

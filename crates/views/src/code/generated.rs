@@ -73,41 +73,61 @@ pub fn for_filters(code: &dyn Handlers) -> Result<Definition, String> {
     Ok(Definition { omits_states: false, ..defined.map_err(|errors| errors.join("; "))? })
 }
 
-/// A warning for each column whose values, according to the state schema, may not fit.
+/// Warnings for the columns whose type differs from that in the state schema.
 pub fn warnings(code: &dyn Handlers) -> Vec<String> {
+    describe_columns(code, |column, kind, _| match (column, kind) {
+        (Kind::Number | Kind::Time, Kind::Integer)
+        | (Kind::Time, Kind::String)
+        | (Kind::String, Kind::Time) => None,
+        _ if column == kind => None,
+        _ => Some(format!("values that are not {}", column.expected())),
+    })
+}
+
+/// Warnings for the columns whose values the state schema does not limit to those that fit. Most
+/// schemas have some, and a query warns if it matters, so only `quokka check` prints these.
+pub fn missing_bounds(code: &dyn Handlers) -> Vec<String> {
+    describe_columns(code, |column, kind, may_not_fit| match column {
+        _ if column != kind || !may_not_fit => None,
+        Kind::String => Some(format!("strings over {INDEXED_MAX} characters (set maxLength)")),
+        Kind::Integer => Some("integers beyond signed 64 bits (set minimum and maximum)".into()),
+        Kind::Time => {
+            Some("strings that are not times (format is not enforced, so set pattern)".into())
+        }
+        Kind::Number | Kind::Boolean | Kind::Json => None,
+    })
+}
+
+/// One warning for each kind of unfit values, with its columns. `unfit` gets the type of a column,
+/// the type in the schema, and whether values of that type may not fit.
+fn describe_columns(
+    code: &dyn Handlers,
+    unfit: fn(Kind, Kind, bool) -> Option<String>,
+) -> Vec<String> {
     let Some(Ok(definition)) = code.query().map(|query| define(code, query)) else {
         return Vec::new();
     };
     let schema = StateSchema::new(code.description().schemas.state.as_ref());
-    let warning = |(name, column): (&String, &Kind)| {
+    let mut found: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (name, column) in &definition.columns {
         let (column, allowed) = match definition.elements.get(name) {
-            Some(kind) => (kind, schema.elements(name.trim_end_matches(ELEMENTS))),
-            None => (column, schema.field(name)),
+            Some(kind) => (*kind, schema.elements(name.trim_end_matches(ELEMENTS))),
+            None => (*column, schema.field(name)),
         };
-        let Allowed::Only { kind, may_not_fit } = allowed else { return None };
-        let values = match (*column, kind) {
-            _ if documents::is_metadata(name) || name == UNFIT => return None,
-            (Kind::String, Kind::String) if may_not_fit && definition.is_indexed(name) => {
-                format!("strings over {INDEXED_MAX} characters (set maxLength)")
-            }
-            (Kind::Integer, Kind::Integer) if may_not_fit => {
-                "integers beyond 64 bits (set minimum and maximum)".into()
-            }
-            (Kind::Time, Kind::Time) if may_not_fit => {
-                "strings that are not times (format is not enforced, so set pattern)".into()
-            }
-            (Kind::Number | Kind::Time, Kind::Integer)
-            | (Kind::Time, Kind::String)
-            | (Kind::String, Kind::Time) => return None,
-            _ if *column == kind => return None,
-            _ => format!("values that are not {}", column.expected()),
-        };
-        Some(format!(
-            "{}: the schema allows {values} in {name}, which queries treat as null",
-            code.entity_type()
-        ))
+        let has_limit = column != Kind::String || definition.is_indexed(name);
+        if let Allowed::Only { kind, may_not_fit } = allowed
+            && !documents::is_metadata(name)
+            && name != UNFIT
+            && let Some(values) = unfit(column, kind, may_not_fit && has_limit)
+        {
+            found.entry(values).or_default().push(name);
+        }
+    }
+    let warning = |(values, names): (String, Vec<&str>)| {
+        let (entity_type, names) = (code.entity_type(), names.join(", "));
+        format!("{entity_type}: the schema allows {values} in {names}, which queries treat as null")
     };
-    definition.columns.iter().filter_map(warning).collect()
+    found.into_iter().map(warning).collect()
 }
 
 /// A warning for each column that does not fit one of these states, which are given with their ids.
