@@ -82,9 +82,13 @@ stage_examples() {
   run_examples "$url/quokka_examples"
 }
 
+# The pages whose commands need a database server.
 stage_tutorial() {
   start_database mysql9 "${TEST_MYSQL_URL:-}"
   tests/system/tutorial $binary "$url"
+  tests/system/mysql-tables/run $binary "$url"
+  start_database mariadb "${TEST_MARIADB_URL:-}"
+  tests/system/mysql-tables/run $binary "$url"
 }
 
 stage_clusters() {
@@ -98,9 +102,9 @@ stage_clusters() {
 stage_docs() {
   local page pages
   export TEST_BINARY=$binary
-  # The tutorial has a stage of its own.
-  pages=$(grep -rlx --include='*.md' --exclude=tutorial.md '```sh' README.md docs examples) ||
-    fail "found no page with commands"
+  # The stage `tutorial` runs the excluded pages.
+  pages=$(grep -rlx --include='*.md' --exclude={tutorial,mysql-tables}.md '```sh' README.md docs \
+    examples) || fail "found no page with commands"
   for page in $pages; do
     tests/system/readme "$page"
   done
