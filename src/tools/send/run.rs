@@ -53,7 +53,7 @@ pub(crate) async fn send_file(
     lines.notices().iter().for_each(|notice| note(&printable(notice)));
     let bar = progress_bar(Some(all), "{pos} of {len} lines, {eta} left {wide_msg}");
     let mut refused = Refused::new(lines.header(), input.encoding.as_deref())?;
-    let mut courier = Courier { link, pace: Pace::new(), deadline, bar };
+    let mut courier = Courier { link, pace: Pace::new(PART_LINES), deadline, bar };
     let mut tally = Tally { all, ..Tally::default() };
     let sent = send_all(lines, &mut courier, &mut refused, &mut tally).await;
     drop(courier);

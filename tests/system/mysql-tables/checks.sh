@@ -55,6 +55,7 @@ check_values() {
   document numbers/0 '"huge":9223372036854775808' '"single":0.10000000149011612' '"twice":5e-324'
   document numbers/1 '"single":-1.0000000031710769e-30' '"wide":"12345678901234567890.1000000000"'
   document times/1 '"instant":"2027-01-05T10:00:00.500000Z"' '"wall":"9999-12-31T23:59:59"'
+  document times/2 '"day":"0000-00-00"'
   document texts/1 '"command_id":"😀😀😀😀"' '{|}~' '€' 'þÿ"' \
     '"key":"a \"b\" '"'c'"' \\ \\n \t\n\r\u0000\u001a 😀 é \\u0041 "'
   document texts/2 '"command_id":"","doc":"null"'
@@ -77,7 +78,7 @@ check_changed_rows() {
     UPDATE numbers SET single = 0.10000001 WHERE id = 0;
     UPDATE reading SET level = level * (1 + 2.3e-16) WHERE id = 129;
     UPDATE times SET instant = instant + INTERVAL 1 MICROSECOND WHERE id = 1;
-    UPDATE times SET day = NULL WHERE id = 2;
+    UPDATE times SET instant = NULL WHERE id = 2;
     UPDATE texts SET command_id = '😀😀😀😁' WHERE entity_id = 1;
     UPDATE texts SET command_id = ' ' WHERE entity_id = 2;
     UPDATE texts SET command_id = NULL WHERE entity_id = 3;
@@ -122,6 +123,12 @@ check_options() {
 }
 
 check_errors() {
+  # This byte has no equivalent in Unicode, so the export itself changes it.
+  source_sql "INSERT INTO unused (id, note) VALUES ('a', x'81')"
+  $tables rows unused >unused.jsonl
+  quokka send unused.jsonl --batch tables-3
+  wait_for_views
+  contains "$(failing $tables check unused)" 'unused/a is changed' 'differences: 1'
   source_sql 'CREATE TABLE keyless (n INT); CREATE TABLE order_line (n INT PRIMARY KEY);
     CREATE TABLE quoted (`a"b` INT PRIMARY KEY)'
   contains "$(failing $tables rows invoice keyless)" 'keyless has no primary key'

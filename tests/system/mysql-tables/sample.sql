@@ -33,18 +33,18 @@ INSERT INTO numbers VALUES
     -1e-30, 1.2345678901234567e19, 1901);
 INSERT INTO numbers (id) VALUES (2);
 
--- More rows than the first request of `quokka send` has, with doubles that need all their digits.
+-- Doubles that need all their digits.
 CREATE TABLE reading (id INT PRIMARY KEY, level DOUBLE NOT NULL);
 INSERT INTO reading WITH RECURSIVE r (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r WHERE n < 600)
 SELECT n, SIN(n) * POW(10, n % 60 - 30) FROM r;
 
 CREATE TABLE times (
-  id INT PRIMARY KEY, wall DATETIME, instant TIMESTAMP(6) NULL, day DATE, span TIME(3)
+  id INT PRIMARY KEY, wall DATETIME, instant TIMESTAMP(6) NULL, day DATE NOT NULL, span TIME(3)
 );
 INSERT INTO times VALUES
   (1, '9999-12-31 23:59:59', '2027-01-05 12:00:00.5', '2027-00-15', '-838:59:58.999'),
   (2, '1000-01-01 00:00:00', '0000-00-00 00:00:00', '0000-00-00', '00:00:00'),
-  (3, NULL, NULL, NULL, NULL);
+  (3, NULL, NULL, '2027-01-05', NULL);
 
 -- Some columns have names that mean something to quokka, to SQL or to the shell.
 CREATE TABLE texts (
@@ -52,14 +52,15 @@ CREATE TABLE texts (
   `größe.$HOME*` ENUM('', 'a b', 'é'), tags SET('x', 'y'), doc JSON, place POINT
 ) CHARSET utf8mb4;
 INSERT INTO texts VALUES
-  (1, '😀😀😀😀', 'a "b" \'c\' \\ \\n \t\n\r\0\Z 😀 é \\u0041 ', CONVERT(@bytes USING latin1),
-    'é', 'x,y', '{"n": 12345678901234567890, "s": "\\""}', ST_GeomFromText('POINT(1 2)')),
+  (1, '😀😀😀😀', 'a "b" \'c\' \\ \\n \t\n\r\0\Z 😀 é \\u0041 ',
+    CONVERT(@bytes USING latin1), 'é', 'x,y', '{"n": 12345678901234567890, "s": "\\""}',
+    ST_GeomFromText('POINT(1 2)')),
   (2, '', '', '', '', '', 'null', NULL),
   (3, 'null', 'NULL', '\\N', NULL, NULL, '"text"', NULL),
   (4, NULL, CONVERT(CONVERT(@bytes USING latin1) USING utf8mb4), 'Zoë', NULL, NULL, NULL, NULL),
   (5, NULL, NULL, NULL, NULL, NULL, NULL, NULL);
 
--- The key has another order than the columns.
+-- The key has a different order than the columns.
 CREATE TABLE OrderLine (
   item VARCHAR(80), shop VARCHAR(80), note VARCHAR(9) NOT NULL, PRIMARY KEY (shop, item)
 ) CHARSET utf8mb4 COLLATE utf8mb4_bin;
@@ -68,12 +69,12 @@ INSERT INTO OrderLine (shop, item, note) VALUES
   ('a-b', 'c', 'dash'), ('a,b', 'c', 'comma'), ('a', 'b,c', 'comma'), ('', 'a', 'empty'),
   ('a', '', 'empty'), ('', '', 'empty'), ('a', 'b\n', 'newline'), (' a', 'b', 'space'),
   ('a/b', '😀', 'emoji'), ('a/b', '😁', 'emoji'), ('a', _utf8mb4 x'E284AA', 'kelvin'),
-  ('a', REPEAT('x', 62), 'longest'), ('a', REPEAT('x', 63), 'long'), ('a', REPEAT('x', 64), 'long');
+  ('a', REPEAT('x', 62), 'fits'), ('a', REPEAT('x', 63), 'long'), ('a', REPEAT('x', 64), 'long');
 
 CREATE TABLE `2fa keys` (id VARBINARY(40), made DATE, PRIMARY KEY (id, made));
 INSERT INTO `2fa keys` VALUES
   (x'00FF', '2027-01-05'), (x'00FF00', '2027-01-05'), ('', '2027-01-05'),
   (LEFT(@bytes, 40), '2027-01-05');
 
-CREATE TABLE unused (id CHAR(36) PRIMARY KEY, amount DECIMAL(4, 1));
+CREATE TABLE unused (id CHAR(36) PRIMARY KEY, amount DECIMAL(4, 1), note TEXT CHARSET cp1250);
 CREATE VIEW ignored AS SELECT id FROM invoice;
