@@ -66,7 +66,10 @@ describe_column() {
     # A cast to CHAR drops digits: of any FLOAT, and in MySQL of some DOUBLE values.
     kind=number text="JSON_UNQUOTE(JSON_EXTRACT(JSON_ARRAY($value + 0e0), '\$[0]'))"
     original="JSON_ARRAY($value + 0e0, $text + 0e0)"
-    restored="JSON_ARRAY($field + 0e0, $field + 0e0)"
+    # The JSON parser of MySQL 8 changes the last digit of some numbers.
+    number="SUBSTRING_INDEX(entity_state, '\"$column\":', -1)"
+    number="SUBSTRING_INDEX(SUBSTRING_INDEX($number, ',', 1), '}', 1) + 0e0"
+    restored="JSON_ARRAY($number, $number)"
     ;;
   datetime) describe_time "$datetime_offset" ;;
   timestamp) describe_time Z ;;
