@@ -96,6 +96,8 @@ pub(crate) struct Inner {
     pub turns: Turns,
     /// Shared by the updaters, which evict cached events after an erasure.
     pub cached_under: Arc<AtomicU64>,
+    /// The views whose current generation is to be published again.
+    pub republish: Mutex<HashSet<EntityType>>,
     /// Whether all update tasks are to be restarted.
     pub restarts: AtomicBool,
     /// Triggers an immediate reload of the generations.

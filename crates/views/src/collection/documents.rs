@@ -40,6 +40,17 @@ const PATH_BYTES_MAX: usize = 16 << 10;
 /// The times from 1973 to 2286 in seconds. As milliseconds, they are all in early 1970.
 pub(crate) const SECONDS_RANGE: Range<i64> = 100_000_000..10_000_000_000;
 
+/// A field of the state that has one scalar type according to the schema.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScalarField {
+    /// The keys that lead to it.
+    pub path: Vec<String>,
+    /// Its type.
+    pub kind: Kind,
+    /// Whether it holds unsigned 64-bit integers.
+    pub is_unsigned: bool,
+}
+
 /// The name of a type's generated view.
 pub fn view_of(entity_type: &str) -> EntityType {
     EntityType::trusted(&format!("_{entity_type}"))

@@ -2,6 +2,8 @@
 //!
 //! The analysis is conservative. Where it cannot tell, the field may exist and has no type.
 
+mod scalars;
+
 use super::{documents, paths};
 use crate::definition::value::Kind;
 use quokka_core::{CollectTree, Json};

@@ -4,6 +4,7 @@
 //! new one passes its offsets, and then readers are switched. Readers therefore never see older
 //! data than before.
 
+use super::publisher::Publisher;
 use crate::catalog::{Generation, GenerationStatus};
 use crate::collection::documents;
 use crate::rows::journal::Journal;
@@ -55,14 +56,6 @@ struct SwitchPoint {
     _pause: Option<PauseGuard>,
 }
 
-/// Whether the generation has been published to external readers (`Sink::show`).
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Publication {
-    Due,
-    Failed(Instant),
-    Done,
-}
-
 /// Starts the task of a generation under the caller's `ServerPin`: after a change of the database
 /// server its writes fail, and the registry starts a new task.
 pub(crate) fn start(views: Views, view: EntityType, generation: Generation) -> UpdateTask {
@@ -76,6 +69,7 @@ pub(crate) fn start(views: Views, view: EntityType, generation: Generation) -> U
         awaited: awaited.clone(),
         views: views.clone(),
         metrics: ViewMetrics::new(&view),
+        publisher: Publisher::new(views.clone(), view.clone()),
         view: view.clone(),
         generation,
         status: current_status,
@@ -109,6 +103,7 @@ struct Builder {
     progress: watch::Sender<Progress>,
     pause: watch::Receiver<bool>,
     metrics: ViewMetrics,
+    publisher: Publisher,
     journal: Arc<Journal>,
     awaited: Arc<Notify>,
 }
@@ -215,7 +210,10 @@ impl Builder {
         };
         loop {
             if *self.status.borrow() != GenerationStatus::Old {
-                self.update(stop, reason, &sink).await?;
+                let updated = self.update(stop, reason, &sink).await;
+                // A late attempt could publish rows that were replaced or dropped.
+                self.publisher.reset().await;
+                updated?;
             }
             if stop.is_cancelled() {
                 return Ok(());
@@ -244,7 +242,7 @@ impl Builder {
         // An updater that has not yet noticed the switch may have published this generation again.
         let current = self.views.live().get(&self.view).cloned();
         if let Some(current) = current.filter(|it| it.generation > self.generation.number) {
-            self.show(&*current.sink, Publication::Due).await;
+            Publisher::new(self.views.clone(), self.view.clone()).publish_once(&current.sink).await;
         }
         sink.remove().await?;
         self.views.0.catalog.delete_generation(&self.view, self.generation.number).await?;
@@ -281,7 +279,7 @@ impl Builder {
         self.journal.add_gap();
         self.report(&updater, false);
         let mut switch = Switch { point: None, next_try: Instant::now() };
-        let (mut publication, mut pace) = (Publication::Due, Pace::new());
+        let mut pace = Pace::new();
         while !stop.is_cancelled() && *self.status.borrow() != GenerationStatus::Old {
             let is_paused = *self.pause.borrow();
             if is_paused {
@@ -296,12 +294,12 @@ impl Builder {
             } else if status == GenerationStatus::Current {
                 self.set_reason(reason, None).await;
                 self.metrics.set(events, age, updater.dead_letters());
-                publication = self.show(&**sink, publication).await;
+                self.publisher.publish(sink).await;
             } else if events > NEAR || updater.is_seeding() {
                 self.set_reason(reason, None).await;
             } else if self.has_caught_up(&mut switch, &updater, reason).await {
                 updater.save().await?;
-                publication = self.replace_current(&**sink, stop).await?;
+                self.replace_current(sink, stop).await?;
                 switch.point = None;
                 continue;
             }
@@ -421,34 +419,16 @@ impl Builder {
         Some(SwitchPoint { reached, since: Instant::now(), _pause: paused })
     }
 
-    /// Publishes the rows to external readers under the view's name. quokka's own reads do not
-    /// depend on this.
-    async fn show(&self, sink: &dyn Sink, before: Publication) -> Publication {
-        match before {
-            Publication::Done => return before,
-            Publication::Failed(at) if at.elapsed() < RETRY_MAX => return before,
-            Publication::Due | Publication::Failed(_) => {}
-        }
-        let Err(error) = sink.show().await else { return Publication::Done };
-        if before == Publication::Due {
-            tracing::warn!(
-                view = %self.view,
-                %error,
-                "cannot publish the view to external readers; retrying"
-            );
-        }
-        Publication::Failed(Instant::now())
-    }
-
     /// Switches readers to this generation.
     async fn replace_current(
         &mut self,
-        sink: &dyn Sink,
+        sink: &Arc<dyn Sink>,
         stop: &CancellationToken,
-    ) -> Result<Publication, Stopped> {
+    ) -> Result<(), Stopped> {
         sink.refresh().await?;
         self.views.0.catalog.make_current(&self.view, self.generation.number).await?;
-        let publication = self.show(sink, Publication::Due).await;
+        self.publisher.reset().await;
+        self.publisher.publish(sink).await;
         tracing::info!(view = %self.view, generation = self.generation.number, "a view was rebuilt");
         self.views.0.refresh_now.notify_one();
         let known = self.status.wait_for(|status| *status != GenerationStatus::Building);
@@ -456,7 +436,7 @@ impl Builder {
             _ = known => {}
             () = stop.cancelled() => {}
         }
-        Ok(publication)
+        Ok(())
     }
 }
 

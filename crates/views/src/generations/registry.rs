@@ -70,6 +70,7 @@ impl Views {
             watchers: Mutex::default(),
             turns: Turns::default(),
             cached_under: Arc::default(),
+            republish: Mutex::default(),
             restarts: AtomicBool::new(false),
             refresh_now: Notify::new(),
             refreshes: watch::Sender::new(0),

@@ -1,5 +1,6 @@
 //! The `Sink` trait and its contract.
 
+use crate::collection::documents::ScalarField;
 use crate::definition::Definition;
 use crate::definition::value::Value;
 use crate::rows::merge::Document;
@@ -238,6 +239,12 @@ pub trait Sink: Send + Sync + 'static {
 
     /// Publishes this generation to external readers under the view's name.
     async fn show(&self) -> Result<(), SinkError>;
+
+    /// Like [`Sink::show`], with a column for each of these fields of a generated view's states.
+    #[doc(hidden)]
+    async fn show_with(&self, _fields: &[ScalarField]) -> Result<(), SinkError> {
+        self.show().await
+    }
 
     /// Undoes [`Sink::show`] for all generations, if [`Sink::remove`] does not.
     async fn hide(&self) -> Result<(), SinkError> {

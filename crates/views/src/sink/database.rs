@@ -9,6 +9,7 @@ mod elements;
 mod groups;
 mod pagination;
 mod source_index;
+mod sql_view;
 mod tables;
 mod totals;
 mod writes;
@@ -17,7 +18,7 @@ pub(crate) use source_index::drop_orphaned_indexes;
 
 use super::{Documents, Groups, Offset, Read, Sink, SinkError, SourceIndex, Written};
 use crate::catalog::{OFFSET_KEY, OFFSETS};
-use crate::collection::documents;
+use crate::collection::documents::{self, ScalarField};
 use crate::definition::value::{Kind, Value};
 use crate::definition::{Definition, KEY, search};
 use crate::offload::offload;
@@ -468,31 +469,16 @@ impl Sink for Database {
     }
 
     async fn show(&self) -> Result<(), SinkError> {
-        let is_hidden = |column: &str| {
-            column == documents::UNFIT
-                || (self.definition.omits_states && column == documents::STATE)
-        };
-        let columns = self.definition.columns.keys().zip(&self.columns);
-        let columns = columns.filter(|(column, _)| !is_hidden(column)).map(|(_, it)| it.as_str());
-        let columns = Vec::from_iter(std::iter::once(KEY).chain(columns).map(|it| self.quoted(it)));
-        let (shown, columns, table) = (self.sql_view(), columns.join(", "), &self.table);
-        let select = format!("SELECT {columns} FROM {table} WHERE {DELETED} = 0");
-        let statements = match self.store.dialect() {
-            Dialect::Sqlite => vec![
-                format!("DROP VIEW IF EXISTS {shown}"),
-                format!("CREATE VIEW {shown} AS {select}"),
-            ],
-            Dialect::MySql | Dialect::MariaDb => {
-                vec![format!("CREATE OR REPLACE VIEW {shown} AS {select}")]
-            }
-        };
-        self.store.execute(statements.into_iter().map(Sql::plain).collect()).await?;
+        self.show_with(&[]).await
+    }
+
+    async fn show_with(&self, fields: &[ScalarField]) -> Result<(), SinkError> {
+        self.store.execute(self.create_sql_view(fields)).await?;
         Ok(())
     }
 
     async fn hide(&self) -> Result<(), SinkError> {
-        let drop = Sql::plain(format!("DROP VIEW IF EXISTS {}", self.sql_view()));
-        self.store.execute(vec![drop]).await?;
+        self.store.execute(vec![self.drop_sql_view()]).await?;
         Ok(())
     }
 
@@ -511,13 +497,6 @@ impl Sink for Database {
 }
 
 impl Database {
-    fn sql_view(&self) -> String {
-        match documents::type_of(self.view.as_str()) {
-            Some(entity_type) => format!("quokka_documents_{entity_type}"),
-            None => format!("quokka_view_{}", self.view),
-        }
-    }
-
     fn quoted(&self, column: &str) -> String {
         if self.store.dialect() == Dialect::Sqlite {
             format!("\"{column}\"")
