@@ -15,6 +15,7 @@ mod options;
 mod random;
 mod scans;
 mod search;
+mod sql;
 mod unicode_data;
 mod without_copy;
 
