@@ -191,7 +191,8 @@ fn value_in_sqlite(field: &ScalarField) -> String {
         Kind::Number => (is_number, value, "REAL"),
         Kind::Boolean => (format!("{kind} IN ('true', 'false')"), value, "INTEGER"),
         Kind::Integer => {
-            (format!("{is_number} AND {value} = CAST({value} AS INTEGER)"), value, "INTEGER")
+            let sign = if field.is_unsigned { format!(" AND {value} >= 0") } else { String::new() };
+            (format!("{is_number} AND {value} = CAST({value} AS INTEGER){sign}"), value, "INTEGER")
         }
         // `datetime` would round the fraction, and accept February 30.
         Kind::Time => {
