@@ -31,7 +31,8 @@ function field(schema, value, within) {
     return typed;
   }
   const node = jsonArea(within.name, stringify(value), { required: within.isNeeded, rows: 2 });
-  return { node, read: () => readJson(node.value), hint: "JSON" };
+  const hint = typed && kindOf(schema) === "string" ? "JSON, so quote a string" : "JSON";
+  return { node, read: () => readJson(node.value), hint };
 }
 
 /** @type {(schema: any, value: any, within: Within) => Field | undefined} */

@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 
 /// From this similarity on, an unknown name is taken for a typo. The server also suggests names
 /// that are merely related, such as `refund` for `refund_all`.
-const TYPO_SIMILARITY_MIN: f64 = 0.7;
+const TYPO_SIMILARITY_MIN: f64 = 0.65;
 
 pub(crate) const EXAMPLES: &str = "\
 It prints the handler's response, and exits with 1 if the command is rejected or fails. Without
@@ -128,6 +128,7 @@ mod tests {
             ("settle", None, true),
             ("refund_all", Some("refund"), true),
             ("lik", Some("like"), false),
+            ("ptu", Some("put"), false),
             ("despoit", Some("deposit"), false),
             ("Settle", None, false),
         ] {

@@ -65,6 +65,7 @@ check_values() {
   document order_line/a_b_c '"last"'
   document "order_line/$(grep -o '_[0-9a-f]\{40\}' "$guide")" '"item":"c","note":"first"'
   document table_2fa_keys/00ff_2027-01-05 '"id":"AP8="'
+  [ "$(set -f && $TARGET --batch --skip-column-names -e "$(from_guide 'SUM(CAST')")" = 19.80 ]
   contains "$(<rows.jsonl)" "$(from_guide '"entity_type"')"
   contains "$($tables check)" "$(from_guide 'count is' | sed '/…/,$d')" 'order_line: count is 18'
   contains "$(quokka send rows.jsonl --batch tables-1)" '0 new, 638 already recorded, 0 refused'
