@@ -6,6 +6,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.OptionalInt;
 import java.util.function.Predicate;
+import java.util.function.Supplier;
 
 /** What the attempts of one command, bundle or read have established. */
 final class Call {
@@ -67,18 +68,19 @@ final class Call {
   private void takeProblem(int status, JsonNode problem) {
     String code = problem.path("code").asText();
     boolean isOurs = STATUS_OF_CODE.getOrDefault(code, 0) == status;
-    Exception cause = new IOException(RefusedException.summary(commands, status, problem));
+    Supplier<Exception> cause =
+        () -> new IOException(RefusedException.summary(commands, status, problem));
     int index = problem.path("index").asInt(-1);
     JsonNode inner = problem.at("/problem/rejection");
     if (isOurs && status != 500) {
-      lastError = cause;
+      lastError = cause.get();
     } else if (!isOurs && status >= 500) {
-      doubt(cause);
+      doubt(cause.get());
     } else if (status == 422 && code.equals("rejected") && problem.has("rejection")) {
       failure = rejected(problem.get("rejection"), OptionalInt.empty());
     } else if (isInDoubt && !(status == 422 && code.equals("command-id-reused"))) {
       // This attempt had no effect, but an earlier one may still be in flight.
-      failure = new UnknownOutcomeException(commands, cause);
+      failure = new UnknownOutcomeException(commands, cause.get());
     } else if (code.equals("bundle-rejected") && inner.isObject() && index >= 0) {
       failure = rejected(inner, OptionalInt.of(index));
     } else {

@@ -43,12 +43,10 @@ record Codec<T>(Function<JsonNode, T> reader, Function<T, JsonNode> writer) {
           LongNode::valueOf);
   static final Codec<Double> DOUBLE =
       of("a number", JsonNode::isNumber, JsonNode::doubleValue, it -> Json.of(new DoubleNode(it)));
+  /** The start of a period, which is never sent. */
   static final Codec<OffsetDateTime> TIME =
-      of(
-          "a time",
-          JsonNode::isTextual,
-          json -> OffsetDateTime.parse(json.textValue()),
-          time -> TextNode.valueOf(time.toInstant().toString()));
+      new Codec<>(json -> OffsetDateTime.parse(STRING.read(json)), null);
+
   static final Codec<Instant> INSTANT =
       new Codec<>(json -> TIME.read(json).toInstant(), time -> TextNode.valueOf(time.toString()));
 
