@@ -24,6 +24,7 @@ final class Checks {
     valuesSurviveARoundTrip();
     unsetFieldsAreNotSent();
     nothingIsCoerced();
+    jackson3SeesTheSameValues();
     var server = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
     server.createContext(
         "/",
@@ -42,6 +43,7 @@ final class Checks {
       commandsAreCheckedAndCanBeStored(quokka);
       aResponseOfAnotherTypeIsUnreadable(quokka);
       readsContinueAfterAShortResponse(quokka);
+      aQueryThatNoUrlCanHoldIsSentInABody(quokka);
       anInterruptedThreadSendsNothing(quokka);
       aSubscriptionEndsWhenItIsClosed(quokka, Subscription::close);
       aSubscriptionEndsWhenItIsClosed(quokka, subscription -> quokka.close());
@@ -100,6 +102,13 @@ final class Checks {
     same(WideState.fromJson(wide), JSON.treeToValue(wide, WideState.class));
     same(129L, WideState.fromJson(wide).n129());
     same("{\"a\":100}", Json.of(Map.of("a", new BigDecimal("100"))).toString());
+  }
+
+  private static void jackson3SeesTheSameValues() throws IOException {
+    var mapper = new tools.jackson.databind.json.JsonMapper();
+    JsonNode tree = json("{'anything':{'a':[9007199254740993,null]},'maybe':null}");
+    same(tree, json(mapper.writeValueAsString(mapper.readValue("" + tree, ViewState.class))));
+    same(tree, Json.of(Map.of("in", mapper.readTree("" + tree))).get("in"));
   }
 
   private static void unsetFieldsAreNotSent() throws IOException {
@@ -166,6 +175,16 @@ final class Checks {
     same(Optional.empty(), read.get(quokka.view("a")));
     same(5L, read.get(quokka.client("b")).orElseThrow().state().count());
     fails(IllegalArgumentException.class, () -> read.get(quokka.view("b")));
+  }
+
+  private static void aQueryThatNoUrlCanHoldIsSentInABody(Quokka quokka) throws IOException {
+    List<String> ids = IntStream.range(0, 900).mapToObj(index -> "id" + index).toList();
+    Field<String> id = ClientEntities.ENTITY_ID;
+    RESPONSES.add("{'entities':[],'next':null}");
+    quokka.clientEntities().query().where(id.isIn(ids), id.startsWith("a.(b")).list();
+    JsonNode filters = JSON.readTree(REQUESTS.remove()).at("/where/$and");
+    same(JSON.valueToTree(ids), filters.at("/0/entity_id/$in"));
+    same("^a\\.\\(b", filters.at("/1/entity_id/$regex").textValue());
   }
 
   private static void anInterruptedThreadSendsNothing(Quokka quokka) throws IOException {

@@ -16,6 +16,16 @@
       </dependencies>
     </profile>
     <profile>
+      <id>jackson3</id>
+      <dependencies>
+        <dependency>
+          <groupId>tools.jackson.core</groupId>
+          <artifactId>jackson-databind</artifactId>
+          <version>3.0.3</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
       <id>spring</id>
       <dependencies>
         <dependency>
