@@ -29,9 +29,9 @@
       <id>spring</id>
       <dependencies>
         <dependency>
-          <groupId>org.springframework</groupId>
-          <artifactId>spring-context</artifactId>
-          <version>7.0.11</version>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-jackson</artifactId>
+          <version>4.0.10</version>
         </dependency>
       </dependencies>
     </profile>
