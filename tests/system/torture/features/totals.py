@@ -87,15 +87,28 @@ def note_sum(me: Client, way: str, began: float, count: int, total: int | None) 
     me.history.sums.append(Record(way=way, began=began, surplus=surplus, is_exact=is_exact))
 
 
-async def accountant(me: Client) -> None:
+async def fresh_sums(me: Client) -> None:
     while not me.cluster.is_stopping:
-        await read_sum(me, me.random.choice(list(SUMS)), me.random.choice(["$any", "$any", "$now"]))
+        await read_sum(me, me.random.choice(list(SUMS)), "$now")
+        await me.pause(0.3)
+
+
+async def stale_sums(me: Client) -> None:
+    """Half of a transaction would be visible only briefly, so these reads wait for no view."""
+    while not me.cluster.is_stopping:
+        await read_sum(me, me.random.choice(list(SUMS)), "$any")
+        await me.pause(0.05)
+
+
+async def sql_sums(me: Client) -> None:
+    while not me.cluster.is_stopping:
+        # The database may be down, or the SQL view replaced.
         with contextlib.suppress(Exception):
             await asyncio.wait_for(read_sql_sum(me), 5)
-        await me.pause(0.1)
+        await me.pause(0.03)
 
 
-CLIENTS = {auditor: 1, accountant: 1}
+CLIENTS = {auditor: 1, fresh_sums: 1, stale_sums: 2, sql_sums: 1}
 
 
 async def observe(me: Client) -> None:
