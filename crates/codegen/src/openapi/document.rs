@@ -1,10 +1,11 @@
 //! Assembles the document: operations with unique ids, error responses, and authentication.
 
 use super::components::{Components, named};
-use super::operation::{Draft, Operation, ProblemKind, Reader};
+use super::operation::{Draft, Members, Operation, ProblemKind, Reader, serialized};
 use super::{entities, fixed, views};
 use crate::Declared;
 use crate::names::Scope;
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -17,8 +18,31 @@ earlier attempt was committed. Integers with the format `int64` or `uint64` \
 may be too large for a double to represent exactly. No integer may exceed 64 bits, whatever its \
 schema allows. Responses may gain fields: ignore those that you do not know.";
 
+/// The operations, by path and method.
+type Paths = BTreeMap<String, BTreeMap<String, Members>>;
+
+/// An OpenAPI document.
+#[derive(Debug, Serialize)]
+pub struct Document {
+    components: Value,
+    info: Value,
+    openapi: &'static str,
+    paths: Paths,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    security: Option<Value>,
+}
+
+impl Document {
+    /// Sets a field of an operation, if the document has that operation.
+    pub fn annotate(&mut self, path: &str, method: &str, name: &str, value: &Value) {
+        if let Some(members) = self.paths.get_mut(path).and_then(|it| it.get_mut(method)) {
+            members.insert(name.to_owned(), serialized(value));
+        }
+    }
+}
+
 /// Describes a server with these modules and problems, limited to what the reader may access.
-pub fn document(declared: &Declared, problems: &[ProblemKind], reader: &Reader<'_>) -> Value {
+pub fn document(declared: &Declared, problems: &[ProblemKind], reader: &Reader<'_>) -> Document {
     let mut draft = Draft { reader, components: Components::new(), operations: Vec::new() };
     fixed::add(&mut draft);
     for (name, entity) in &declared.entities {
@@ -30,38 +54,35 @@ pub fn document(declared: &Declared, problems: &[ProblemKind], reader: &Reader<'
     let Draft { components: Components { all: mut components, .. }, operations, .. } = draft;
     add_problems(&mut components, problems);
     let version = env!("CARGO_PKG_VERSION");
-    let mut document = json!({
-        "openapi": "3.1.0",
-        "info": {"title": "quokka", "version": version, "description": INTRODUCTION},
-    });
+    let info = json!({"title": "quokka", "version": version, "description": INTRODUCTION});
+    let mut security = None;
     if reader.shows_token {
         let description = "A token from `quokka token new`, or a JWT from your identity provider";
         let bearer = json!({"type": "http", "scheme": "bearer", "description": description});
         components["securitySchemes"]["bearer"] = bearer;
-        document["security"] = json!([{"bearer": []}]);
+        security = Some(json!([{"bearer": []}]));
     }
-    document["paths"] = paths(operations);
-    document["components"] = components;
-    document
+    Document { components, info, openapi: "3.1.0", paths: paths(operations), security }
 }
 
-fn paths(mut operations: Vec<Operation>) -> Value {
+fn paths(mut operations: Vec<Operation<Members>>) -> Paths {
     let mut wanted: BTreeMap<String, usize> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.of_command.is_some()) {
         *wanted.entry(operation.id.clone()).or_default() += 1;
     }
     // Commands are assigned ids first, starting with those whose id has no collision.
     operations.sort_by_key(|one| one.of_command.as_ref().map_or(usize::MAX, |_| wanted[&one.id]));
-    let (mut paths, mut ids) = (json!({}), Scope::default());
+    let mut paths = Paths::new();
+    let mut ids = Scope::default();
     for Operation { method, path, id, of_command, mut members } in operations {
-        members["operationId"] = match of_command {
+        let id = match of_command {
             // `a.b_c` and `a_b.c` collide. Neither keeps the plain id, because a regenerated client
             // must not send a different command under an existing name.
             Some(entity_type) if wanted[&id] > 1 => ids.take(&format!("{id}_of_{entity_type}")),
             Some(_) | None => ids.take(&id),
-        }
-        .into();
-        paths[path][method] = members;
+        };
+        members.insert("operationId".to_owned(), serialized(&id.into()));
+        paths.entry(path).or_default().insert(method, members);
     }
     paths
 }

@@ -14,5 +14,5 @@ mod queries;
 mod tests;
 mod views;
 
-pub use document::document;
+pub use document::{Document, document};
 pub use operation::{ProblemKind, Reader};

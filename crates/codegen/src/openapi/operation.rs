@@ -1,7 +1,9 @@
 //! A builder for operations, and the list of those that the reader may access.
 
 use super::components::Components;
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// The error statuses that any request may get.
 const ANYWHERE: [u16; 8] = [400, 403, 408, 414, 429, 431, 500, 503];
@@ -30,7 +32,7 @@ pub struct Reader<'a> {
 pub(super) struct Draft<'a> {
     pub(crate) reader: &'a Reader<'a>,
     pub(crate) components: Components,
-    pub(crate) operations: Vec<Operation>,
+    pub(crate) operations: Vec<Operation<Members>>,
 }
 
 impl Draft<'_> {
@@ -48,23 +50,40 @@ impl Draft<'_> {
             let begun = Operation { method, path, id, of_command: None, members: json!({}) };
             let token = if self.reader.shows_token { &[401][..] } else { &[] };
             let begun = begun.problems(&ANYWHERE).problems(token);
-            self.operations.push(describe(begun, &mut self.components));
+            self.operations.push(describe(begun, &mut self.components).serialized());
         }
     }
 }
 
+/// The fields of a finished operation. As a tree of values, they would take ten times the memory.
+pub(super) type Members = BTreeMap<String, Box<RawValue>>;
+
+/// The JSON text of a value.
+pub(super) fn serialized(value: &Value) -> Box<RawValue> {
+    to_raw_value(value).expect("a JSON value can be serialized")
+}
+
 /// A method at a path.
-pub(super) struct Operation {
+pub(super) struct Operation<M = Value> {
     pub(crate) method: String,
     pub(crate) path: String,
     /// The preferred `operationId`.
     pub(crate) id: String,
     /// The entity type, if this operation is one of its commands.
     pub(crate) of_command: Option<String>,
-    pub(crate) members: Value,
+    pub(crate) members: M,
 }
 
 impl Operation {
+    fn serialized(self) -> Operation<Members> {
+        let Operation { method, path, id, of_command, members: tree } = self;
+        let mut members = Members::new();
+        for (name, value) in tree.as_object().into_iter().flatten() {
+            members.insert(name.clone(), serialized(value));
+        }
+        Operation { method, path, id, of_command, members }
+    }
+
     /// Sets a field.
     pub(super) fn with(mut self, name: &str, value: impl Into<Value>) -> Operation {
         self.members[name] = value.into();

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 fn described(entities: Value, may_ask: &dyn Fn(&str, &str) -> bool) -> Value {
     let declared: Declared = serde_json::from_value(json!({"entities": entities})).unwrap();
-    document(&declared, &[], &Reader { shows_token: false, may_ask })
+    json!(document(&declared, &[], &Reader { shows_token: false, may_ask }))
 }
 
 /// Validates a value against a schema of the document, with a plain JSON Schema validator.
@@ -110,7 +110,7 @@ fn with_queries(may_ask: &dyn Fn(&str, &str) -> bool) -> Value {
     let entities = json!({"product": {"state": {"properties": fields}}, "plain": {}});
     let views = json!({"_product": {"seen": "time", "entity_state": "json"}, "v": {"a": "number"}});
     let declared = serde_json::from_value(json!({"entities": entities, "views": views})).unwrap();
-    document(&declared, &[], &Reader { shows_token: false, may_ask })
+    json!(document(&declared, &[], &Reader { shows_token: false, may_ask }))
 }
 
 /// The names of the parameters of a listing, which must be distinct.
@@ -144,7 +144,7 @@ fn listings_have_a_bounded_number_of_parameters() {
         let declared =
             json!({"entities": {"a": {"state": state}}, "views": {"_a": kinds, "v": kinds}});
         let reader = Reader { shows_token: false, may_ask: &|_, _| true };
-        let document = document(&serde_json::from_value(declared).unwrap(), &[], &reader);
+        let document = json!(document(&serde_json::from_value(declared).unwrap(), &[], &reader));
         let [a, v] = ["entities/a", "views/v"].map(|path| parameter_names(&document, path));
         let case = format!("{fields} fields, {columns} columns");
         for (names, key) in [(&a, "entity_id[in]"), (&v, "key[in]")] {
@@ -159,7 +159,8 @@ fn listings_have_a_bounded_number_of_parameters() {
 #[test]
 fn a_field_named_zone_shares_the_parameter() {
     let declared = serde_json::from_value(json!({"views": {"v": {"zone": "string"}}})).unwrap();
-    let document = document(&declared, &[], &Reader { shows_token: false, may_ask: &|_, _| true });
+    let document =
+        json!(document(&declared, &[], &Reader { shows_token: false, may_ask: &|_, _| true }));
     let names = parameter_names(&document, "views/v");
     assert_eq!(names.iter().filter(|name| **name == "zone").count(), 1, "{names:?}");
 }

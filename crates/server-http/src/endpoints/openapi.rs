@@ -15,25 +15,32 @@ use hyper::header::{CACHE_CONTROL, ETAG, HeaderValue};
 use hyper::http::request::Parts;
 use quokka_codegen::Declared;
 use quokka_codegen::declared::DeclaredEntity;
-use quokka_codegen::openapi::{self, ProblemKind, Reader};
+use quokka_codegen::openapi::{self, Document, ProblemKind, Reader};
 use quokka_handler::HandlerSet;
 use quokka_platform::access::{Access, Reach, Right};
 use quokka_platform::task;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::json;
 use sha2::{Digest, Sha256};
+use tokio::sync::Mutex;
 
 /// An invalid name, which only wildcard access rules match.
 const ANY: &str = "*";
+
+/// Held while a document is generated, which takes memory for every type.
+static GENERATING: Mutex<()> = Mutex::const_new(());
 
 /// `GET /v1/openapi.json`.
 pub(crate) async fn openapi(context: Context<'_>, audience: Audience) -> HttpResult {
     let Context { app, access, parts, .. } = context;
     context.parameters([])?;
+    let turn = GENERATING.lock().await;
     let (declared, access) = (active_modules(app), access.clone());
     let (has_console, handlers) = (app.options.has_console, app.partitions.handlers());
     // With hundreds of commands, this takes too long to run on an async worker thread.
     let made = task::run_blocking(move || {
+        // The work continues if the caller leaves.
+        let _turn = turn;
         let mut document = describe(&declared, audience, &access, has_console);
         if has_console {
             annotate_for_console(&mut document, &handlers);
@@ -73,7 +80,12 @@ fn active_modules(app: &App) -> Declared {
     declared
 }
 
-fn describe(declared: &Declared, audience: Audience, access: &Access, has_console: bool) -> Value {
+fn describe(
+    declared: &Declared,
+    audience: Audience,
+    access: &Access,
+    has_console: bool,
+) -> Document {
     let kind = |code: &Code| {
         let (status, code, title) = code.entry();
         ProblemKind { status: status.as_u16(), code, title }
@@ -92,18 +104,14 @@ fn describe(declared: &Declared, audience: Audience, access: &Access, has_consol
 
 /// Adds `x-fields` to the listing of each type, and `x-replaces-state` to the commands that store
 /// their request as the state. Operations that are hidden from the caller stay hidden.
-fn annotate_for_console(document: &mut Value, handlers: &HandlerSet) {
-    let mut add = |path: String, method: &str, name: &str, value: Value| {
-        if let Some(operation) = document["paths"].get_mut(path).and_then(|it| it.get_mut(method)) {
-            operation[name] = value;
-        }
-    };
+fn annotate_for_console(document: &mut Document, handlers: &HandlerSet) {
     for (name, code) in handlers {
         let description = code.description();
-        add(format!("/v1/entities/{name}"), "get", "x-fields", description.field_order[..].into());
+        let fields = json!(description.field_order[..]);
+        document.annotate(&format!("/v1/entities/{name}"), "get", "x-fields", &fields);
         for command in &description.replacing_state {
             let path = format!("/v1/entities/{name}/{{id}}/{command}");
-            add(path, "post", "x-replaces-state", true.into());
+            document.annotate(&path, "post", "x-replaces-state", &json!(true));
         }
     }
 }
@@ -142,14 +150,14 @@ pub(crate) fn tagged(text: Vec<u8>, parts: &Parts) -> Response<Body> {
 mod tests {
     use super::*;
     use crate::routes::{self, Flag, ROUTES};
-    use serde_json::json;
+    use serde_json::Value;
 
     /// A type and a view whose names are the placeholders of the route table.
     fn described(audience: Audience) -> Value {
         let command = json!({"is_for_new": true, "rejects": {"no": true}});
         let entity = json!({"commands": {"{command}": command, "events": {}}});
         let declared = json!({"entities": {"{type}": entity}, "views": {"{view}": {"a": "time"}}});
-        describe(&serde_json::from_value(declared).unwrap(), audience, &Access::open(), true)
+        json!(describe(&serde_json::from_value(declared).unwrap(), audience, &Access::open(), true))
     }
 
     #[test]
