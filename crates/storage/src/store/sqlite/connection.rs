@@ -247,20 +247,26 @@ pub(super) fn empty_journal(
 /// Creates the table of an entity type if it is missing. `table` is its quoted name.
 pub(super) fn create_events(connection: &Connection, table: &str) -> Result<(), StoreError> {
     connection.execute(&EVENTS.replace("{table}", table), [])?;
-    // Another application may have created a table with this name. Without the three unique keys,
-    // none of quokka's guarantees would hold.
+    match missing_key(connection, table)? {
+        Some(key) => Err(StoreError::Corrupt(format!("table {table} has no unique key ({key})"))),
+        None => Ok(()),
+    }
+}
+
+/// Another application may have created a table with the name of an event table. Without the three
+/// unique keys, none of quokka's guarantees would hold.
+pub(super) fn missing_key(
+    connection: &Connection,
+    table: &str,
+) -> Result<Option<&'static str>, StoreError> {
     let keys = "SELECT (SELECT group_concat(name) FROM (SELECT name FROM pragma_index_info(list.name) ORDER BY seqno)) \
         FROM pragma_index_list(?1) AS list WHERE list.\"unique\" AND NOT list.partial";
     let name = table.trim_matches('"');
-    let mut statement = connection.prepare(keys)?;
+    let mut statement = connection.prepare_cached(keys)?;
     let found: Vec<String> =
         statement.query_map([name], |row| row.get(0))?.collect::<Result<_, _>>()?;
-    for key in ["shard,event_id", "entity_id,version", "entity_id,command_id"] {
-        if !found.iter().any(|columns| columns == key) {
-            return Err(StoreError::Corrupt(format!("table {table} has no unique key ({key})")));
-        }
-    }
-    Ok(())
+    let required = ["shard,event_id", "entity_id,version", "entity_id,command_id"];
+    Ok(required.into_iter().find(|key| !found.iter().any(|columns| columns == key)))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 //! events that it depends on, and a replaced file is detected before its next use.
 
 mod connection;
+mod event_tables;
 mod queries;
 mod readers;
 mod rows;

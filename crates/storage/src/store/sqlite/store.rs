@@ -1,6 +1,7 @@
 //! The store traits for SQLite.
 
 use super::connection;
+use super::event_tables::{complete_tables, tables};
 use super::queries::{
     events, first_there, in_snapshot, last_id, log_now, many, one, signed, table,
 };
@@ -13,9 +14,9 @@ use crate::store::events::{event_weight, without_chains};
 use crate::store::lease::{self, write_member};
 use crate::store::migrations;
 use crate::store::{
-    Cells, Content, Dialect, EVENT_COLUMNS, End, EventStore, Heads, Inspection, KeptState, Lease,
-    LeaseStore, Listing, LogNow, Options, Selected, Snapshot, Sql, SqlStore, StateChain, Store,
-    Timing, WithChain,
+    Cells, Content, Dialect, End, EventStore, Heads, Inspection, KeptState, Lease, LeaseStore,
+    Listing, LogNow, Options, Selected, Snapshot, Sql, SqlStore, StateChain, Store, Timing,
+    WithChain,
 };
 use async_trait::async_trait;
 use quokka_core::tasks::{Effects, Firing};
@@ -140,31 +141,6 @@ pub(in crate::store) async fn inspect(options: &Options) -> Result<Inspection, O
     looking.await.unwrap_or_else(|error| Err(OpenError::Unavailable(error.to_string())))
 }
 
-/// The entity types that have a table of events.
-pub(super) fn tables(connection: &Connection) -> Result<Vec<EntityType>, StoreError> {
-    let columns =
-        EVENT_COLUMNS.iter().map(|column| format!("'{column}'")).collect::<Vec<_>>().join(", ");
-    let sql = format!(
-        "SELECT name FROM sqlite_master AS tables WHERE type = 'table' AND \
-         (SELECT COUNT(*) FROM pragma_table_info(tables.name) AS columns WHERE columns.name IN ({columns})) = {}",
-        EVENT_COLUMNS.len()
-    );
-    let mut statement = connection.prepare(&sql)?;
-    let names: Vec<String> =
-        statement.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
-    let mut found: Vec<EntityType> = names.iter().filter_map(|name| entity_type_of(name)).collect();
-    found.sort();
-    Ok(found)
-}
-
-/// The entity type of a table, or `None` if the name is not valid for an event table.
-fn entity_type_of(table: &str) -> Option<EntityType> {
-    EntityType::new(
-        table.strip_prefix('_').filter(|name| name.starts_with("sqlite_")).unwrap_or(table),
-    )
-    .ok()
-}
-
 #[async_trait]
 impl EventStore for SqliteStore {
     fn identity(&self) -> &LogIdentity {
@@ -184,6 +160,10 @@ impl EventStore for SqliteStore {
         self.on_own_connection(move |connection| connection::create_events(connection, &table))
             .await?;
         migrations::migrate_type(self, entity_type).await
+    }
+
+    async fn complete_tables(&self) -> Result<Vec<EntityType>, StoreError> {
+        self.readers.read(complete_tables).await
     }
 
     async fn tables(&self) -> Result<Vec<EntityType>, StoreError> {
