@@ -17,10 +17,12 @@ mod incarnation;
 mod output;
 mod reads;
 mod snapshot;
+mod write_permits;
 mod writes;
 
 pub(super) use failure::{Failure, NotConnected};
 pub(super) use snapshot::PooledSnapshot;
+pub(super) use write_permits::Tables;
 
 use super::address::Address;
 use super::database_shard::DatabaseShard;
@@ -45,6 +47,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::error::Elapsed;
 use tokio::time::{timeout, timeout_at};
+use write_permits::WritePermits;
 
 /// How long a connection may be idle and still be reused. Well below `wait_timeout`.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -132,7 +135,7 @@ struct Inner {
     allowed: AtomicUsize,
     permits: Arc<Semaphore>,
     /// Fewer than `permits`, so that appends waiting for a lock leave connections for reads.
-    write_permits: Semaphore,
+    write_permits: WritePermits,
     snapshot_permits: snapshot::SnapshotPermits,
     idle: Mutex<Vec<Idle>>,
     /// Incremented when all connections become stale. Those of an earlier generation are not
@@ -189,7 +192,7 @@ impl Inner {
             size,
             allowed: AtomicUsize::new(size.max(1)),
             permits: Arc::new(Semaphore::new(size.max(1))),
-            write_permits: Semaphore::new(writes::writes_max(size)),
+            write_permits: WritePermits::new(writes::writes_max(size)),
             snapshot_permits: snapshot::SnapshotPermits::new(),
             idle: Mutex::default(),
             generation: AtomicU64::new(0),

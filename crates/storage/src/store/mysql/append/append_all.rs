@@ -12,10 +12,10 @@ use crate::store::error::{
     mysql_is_unknown_procedure, mysql_setup_text,
 };
 use crate::store::mysql::failures::{append_error, append_error_by, read_error};
-use crate::store::mysql::pool::{Failure, LockWait, Pool};
+use crate::store::mysql::pool::{Failure, LockWait, Pool, Tables};
 use crate::store::mysql::statement::{self, FenceCheck, Rows, Statement};
 use quokka_core::tasks::Effects;
-use quokka_core::{EntityType, Event, Guards, Partition};
+use quokka_core::{CollectTree, EntityType, Event, Guards, Partition};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -62,8 +62,8 @@ pub(crate) async fn append_all(
     effects: &Effects,
     sending: Sending,
 ) -> Outcome {
-    let is_of_one =
-        appends.iter().all(|(partition, _)| partition.entity_type == appends[0].0.entity_type);
+    let tables = tables_of(appends);
+    let is_of_one = tables.len() <= 1;
     // All events of a transaction share one time. Otherwise each INSERT would have its own.
     let time = if is_of_one { statement::NOW } else { statement::SET_TIME };
     let fence = FenceCheck::InLog(appends.first().map_or(0, |(_, events)| fence_of(events)));
@@ -80,7 +80,7 @@ pub(crate) async fn append_all(
         let count = statements.len();
         statements.push(gap_guards::check_isolation(server.is_mariadb()));
         statements.extend(gap_guards::statements(unchanged));
-        match send(pool, support, &statements, sending, LockWait::WithGaps).await {
+        match send(pool, support, &tables, &statements, sending, LockWait::WithGaps).await {
             Err(AppendError::Refused(reason)) if reason == NO_GAP_LOCKS => {}
             outcome => return outcome,
         }
@@ -91,7 +91,12 @@ pub(crate) async fn append_all(
     }
     statements.extend(guards::statements(guards_of(appends).as_slice()));
     statements.extend(tasks);
-    send(pool, support, &statements, sending, LockWait::Short).await
+    send(pool, support, &tables, &statements, sending, LockWait::Short).await
+}
+
+/// The tables to which these appends go.
+pub(crate) fn tables_of(appends: &[(Partition, Vec<Event>)]) -> Tables<'_> {
+    appends.iter().map(|(partition, _)| &partition.entity_type).collect_tree()
 }
 
 /// Builds one INSERT per entity type. The first one checks the fence, and may report the time.
@@ -130,6 +135,7 @@ pub(crate) fn fence_of(events: &[Event]) -> u64 {
 pub(crate) async fn send(
     pool: &Pool,
     support: &Support,
+    tables: &Tables<'_>,
     statements: &[Statement],
     Sending { statement_max, is_timed }: Sending,
     lock_wait: LockWait,
@@ -153,7 +159,7 @@ pub(crate) async fn send(
         return Err(AppendError::TooLarge);
     }
     let send = || async {
-        let insert_id = pool.insert(together.as_bytes(), lock_wait).await?;
+        let insert_id = pool.insert(tables, together.as_bytes(), lock_wait).await?;
         Ok(statement::reported_time(insert_id).filter(|_| is_timed))
     };
     if all.len() == 1 {

@@ -16,7 +16,7 @@ use crate::store::error::AppendError;
 use crate::store::error::vitess::{commit_error, insert_error, transaction_error};
 use crate::store::mysql::database_shard::DatabaseShard;
 use crate::store::mysql::failures::append_error_by;
-use crate::store::mysql::pool::{Failure, LockWait, Pool};
+use crate::store::mysql::pool::{Failure, LockWait, Pool, Tables};
 use crate::store::mysql::statement::{self, FenceCheck, Statement};
 use quokka_core::tasks::Effects;
 use quokka_core::{Event, Guards, Partition, ShardCount, Unchanged};
@@ -26,6 +26,7 @@ use quokka_core::{Event, Guards, Partition, ShardCount, Unchanged};
 pub(crate) async fn send_one(
     pool: &Pool,
     shard: &DatabaseShard,
+    tables: &Tables<'_>,
     (insert, tasks): (Statement, Vec<Statement>),
     guards: &[&Guards],
     statement_max: usize,
@@ -33,7 +34,7 @@ pub(crate) async fn send_one(
     let claims = guards::for_claims(guards);
     let unchanged = guards::for_unchanged(guards.iter().flat_map(|guards| &guards.unchanged));
     if shard.is_alone() && claims.is_empty() && unchanged.is_empty() && tasks.is_empty() {
-        let outcome = pool.append(insert.as_bytes(), LockWait::Long).await;
+        let outcome = pool.append(tables, insert.as_bytes(), LockWait::Long).await;
         return outcome.map_err(|failure| append_error_by(failure, insert_error));
     }
     let mut steps = Vec::new();
@@ -44,7 +45,7 @@ pub(crate) async fn send_one(
     steps.extend([Statement::new(&shard.enter()), insert]);
     steps.extend(unchanged);
     steps.extend(tasks);
-    send(pool, &steps, statement_max).await
+    send(pool, tables, &steps, statement_max).await
 }
 
 /// The statements between BEGIN and COMMIT for an atomic append to several partitions.
@@ -81,6 +82,7 @@ pub(crate) fn steps(
 /// Runs the steps atomically, in one round trip, on a connection to any database shard.
 pub(crate) async fn send(
     pool: &Pool,
+    tables: &Tables<'_>,
     steps: &[Statement],
     statement_max: usize,
 ) -> Result<(), AppendError> {
@@ -92,7 +94,7 @@ pub(crate) async fn send(
     if text.as_bytes().len() > statement_max {
         return Err(AppendError::TooLarge);
     }
-    match pool.append_in_steps(text.as_bytes()).await {
+    match pool.append_in_steps(tables, text.as_bytes()).await {
         Ok(()) => Ok(()),
         // At most BEGIN and all steps but the last have succeeded, so the COMMIT was not reached.
         // If it had been, the switch back to the pool's shard would have succeeded as well.

@@ -16,7 +16,7 @@ use super::append_all::{self, Outcome, Sending, Support, fence_of};
 use super::{cross_shard, guards, tasks};
 use crate::store::SqlStore;
 use crate::store::error::AppendError;
-use crate::store::mysql::pool::{LockWait, Pool};
+use crate::store::mysql::pool::{LockWait, Pool, Tables};
 use crate::store::mysql::statement::{self, FenceCheck, Rows};
 use crate::store::tasks::TimerLookup;
 use futures_util::future::join_all;
@@ -360,17 +360,26 @@ impl Inner {
         let effects: Vec<&Effects> =
             appends.iter().map(|append| &append.effects).filter(|one| !one.is_empty()).collect();
         let tasks = tasks::statements(&effects, |_| true);
+        let tables = Tables::from([entity_type]);
         let sent = Instant::now();
         let outcome = if let Some(shard) = self.pool.shard() {
             let statements = (insert, tasks);
-            cross_shard::send_one(&self.pool, shard, statements, &guards, sending.statement_max)
-                .await
-                .map(|()| None)
+            cross_shard::send_one(
+                &self.pool,
+                shard,
+                &tables,
+                statements,
+                &guards,
+                sending.statement_max,
+            )
+            .await
+            .map(|()| None)
         } else {
             let mut statements = vec![insert];
             statements.extend(guards::statements(&guards));
             statements.extend(tasks);
-            append_all::send(&self.pool, &self.support, &statements, sending, lock_wait).await
+            append_all::send(&self.pool, &self.support, &tables, &statements, sending, lock_wait)
+                .await
         };
         if outcome.is_ok() {
             let mut state = self.state.lock();

@@ -1,8 +1,8 @@
 //! Appends and multi-statement packets.
 
+use super::write_permits::{Tables, WritePermit};
 use super::{Borrowed, Failure, LockWait, Mode, NOT_REUSABLE, NotConnected, Pool, QueryOutput};
 use mysql_async::prelude::Queryable;
-use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
 /// How many connections of a pool may append at once.
@@ -37,20 +37,22 @@ impl Pool {
     /// Runs a statement that appends events. Appends may use only part of the pool.
     pub(in crate::store::mysql) async fn append(
         &self,
+        tables: &Tables<'_>,
         statement: &[u8],
         lock_wait: LockWait,
     ) -> Result<(), Failure> {
-        self.insert(statement, lock_wait).await.map(drop)
+        self.insert(tables, statement, lock_wait).await.map(drop)
     }
 
     /// Like `append`, but returns the insert id: that of the acknowledgement, unless the statement
     /// has selected one.
     pub(in crate::store::mysql) async fn insert(
         &self,
+        tables: &Tables<'_>,
         statement: &[u8],
         lock_wait: LockWait,
     ) -> Result<Option<u64>, Failure> {
-        let _permit = self.write_permit().await?;
+        let _permit = self.write_permit(tables).await?;
         let borrowed = self.borrow_to_commit(lock_wait).await;
         let outcome = self.run(borrowed, statement, None, usize::MAX).await;
         self.note_append(outcome.as_ref().err());
@@ -61,9 +63,10 @@ impl Pool {
     /// Like `append`, for several statements. See [`Pool::run_steps`].
     pub(in crate::store::mysql) async fn append_in_steps(
         &self,
+        tables: &Tables<'_>,
         text: &[u8],
     ) -> Result<(), (usize, Failure)> {
-        let _permit = self.write_permit().await.map_err(|failure| (0, failure))?;
+        let _permit = self.write_permit(tables).await.map_err(|failure| (0, failure))?;
         let outcome = self.run_packets(&[text], LockWait::Long).await;
         self.note_append(outcome.as_ref().err().map(|(_, failure)| failure));
         outcome.map(drop)
@@ -138,8 +141,8 @@ impl Pool {
         Ok(output)
     }
 
-    async fn write_permit(&self) -> Result<SemaphorePermit<'_>, Failure> {
-        let permit = timeout(self.0.statement_timeout, self.0.write_permits.acquire()).await;
+    async fn write_permit(&self, tables: &Tables<'_>) -> Result<WritePermit<'_>, Failure> {
+        let permit = timeout(self.0.statement_timeout, self.0.write_permits.acquire(tables)).await;
         permit.ok().and_then(Result::ok).ok_or_else(|| {
             Failure::NotSent(NotConnected::Other("all connections for writing are busy".into()))
         })

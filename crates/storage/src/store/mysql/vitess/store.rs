@@ -5,7 +5,7 @@ use super::shards::{Layout, Shards, grouped};
 use super::{fence, vindexes};
 use crate::store::error::{AppendError, StoreError};
 use crate::store::events::event_weight;
-use crate::store::mysql::append::append_all::fence_of;
+use crate::store::mysql::append::append_all::{fence_of, tables_of};
 use crate::store::mysql::append::cross_shard;
 use crate::store::mysql::failures::append_error;
 use crate::store::mysql::newest;
@@ -205,7 +205,8 @@ impl EventStore for VitessStore {
         let store = layout.of(partition.shard);
         let effects = store.combiner.effects_of(self, appends).await?;
         let steps = cross_shard::steps(appends, &layout.names, layout.count, &effects);
-        let append = cross_shard::send(&store.pool, &steps, store.statement_max());
+        let tables = tables_of(appends);
+        let append = cross_shard::send(&store.pool, &tables, &steps, store.statement_max());
         self.outcome(&layout, (events, &indexes), append).await.map(|()| None)
     }
 
