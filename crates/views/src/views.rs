@@ -96,6 +96,8 @@ pub(crate) struct Inner {
     pub(crate) cached_under: Arc<AtomicU64>,
     /// The views whose current generation is to be published again.
     pub(crate) republish: Mutex<HashSet<EntityType>>,
+    /// Held while an SQL view is published.
+    pub(crate) publishing: tokio::sync::Mutex<()>,
     /// When an open snapshot first kept each view from being dropped.
     pub(crate) delayed_drops: Mutex<HashMap<EntityType, Instant>>,
     /// Set once this process has dropped the source indexes without a generation.

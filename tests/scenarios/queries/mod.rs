@@ -11,6 +11,7 @@ mod find;
 mod fresh;
 mod jobs;
 mod lifecycle;
+mod locks;
 mod model;
 mod options;
 mod plans;

@@ -76,6 +76,11 @@ impl Sql {
         let first = self.text.lines().find(|line| !line.starts_with("--")).unwrap_or_default();
         ["CREATE ", "ALTER ", "DROP "].iter().any(|verb| first.starts_with(verb))
     }
+
+    /// Whether it replaces a view, and so waits for the transactions that have read that.
+    pub(super) fn replaces_view(&self) -> bool {
+        self.text.starts_with("CREATE OR REPLACE VIEW ")
+    }
 }
 
 /// A value in a form that every engine can bind.

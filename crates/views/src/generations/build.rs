@@ -260,7 +260,7 @@ impl Builder {
         let mut is_unpublished = true;
         if let Some(current) = current.filter(|it| it.generation > self.generation.number) {
             let publisher = Publisher::new(self.views.clone(), self.view.clone());
-            is_unpublished = publisher.publish_once(&current.sink).await;
+            is_unpublished = publisher.publish_once(&current.sink, stop).await;
         }
         let unneeded = self.views.wait_for_backups(&self.view, &self.generation, is_unpublished);
         if stop.run_until_cancelled(Box::pin(unneeded)).await.transpose()?.is_none() {

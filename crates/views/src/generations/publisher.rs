@@ -3,7 +3,9 @@
 //! each other's work in turns.
 //!
 //! quokka's own reads do not depend on this. Attempts run in tasks of their own, because replacing
-//! an SQL view waits for the transactions that have read it.
+//! an SQL view waits for the transactions that have read it. On a database server, a node replaces
+//! one SQL view at a time, so that such waits take only one of its connections. SQLite waits for no
+//! reader, but each reader parses the whole schema after a change, so there they share commits.
 
 use crate::collection::documents;
 use crate::collection::state_schema::StateSchema;
@@ -12,10 +14,11 @@ use crate::sink::{Sink, SinkError};
 use crate::views::Views;
 use quokka_core::{EntityType, Json};
 use quokka_platform::task::{self, Task};
-use quokka_storage::store::ServerPin;
+use quokka_storage::store::{Dialect, ServerPin};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// How long updates wait for the first attempt, so that it usually ends before readers come.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -32,6 +35,8 @@ pub(super) struct Publisher {
     /// The schema of the last attempt.
     schema: Option<Schema>,
     running: Option<Task<Outcome>>,
+    /// Ends the running attempt if it still waits for its turn.
+    withdraw: CancellationToken,
     /// `None` until the first attempt has ended.
     last: Option<Outcome>,
 }
@@ -44,7 +49,8 @@ struct Outcome {
 
 impl Publisher {
     pub(super) fn new(views: Views, view: EntityType) -> Publisher {
-        Publisher { views, view, schema: None, running: None, last: None }
+        let withdraw = CancellationToken::new();
+        Publisher { views, view, schema: None, running: None, withdraw, last: None }
     }
 
     /// Starts an attempt if one is due.
@@ -60,8 +66,7 @@ impl Publisher {
             None => true,
         };
         if is_due {
-            let is_shown = self.last.as_ref().is_some_and(|last| last.is_shown);
-            let attempt = attempt(sink.clone(), self.schema.clone(), is_shown);
+            let attempt = self.attempt(sink).run(self.withdraw.clone());
             self.running = Some(task::run(ServerPin::current().scope(attempt)));
             if self.last.is_none() {
                 let _ = timeout(WAIT_MAX, self.finish()).await;
@@ -71,19 +76,34 @@ impl Publisher {
 
     /// Publishes a generation that has a publisher of its own, which takes over after a failure.
     /// Returns whether readers have the generation.
-    pub(super) async fn publish_once(mut self, sink: &Arc<dyn Sink>) -> bool {
+    pub(super) async fn publish_once(
+        mut self,
+        sink: &Arc<dyn Sink>,
+        stop: &CancellationToken,
+    ) -> bool {
         self.load_schema();
-        let outcome = attempt(sink.clone(), self.schema, false).await;
+        let outcome = self.attempt(sink).run(stop.clone()).await;
         if outcome.failure.is_some() {
             self.views.0.republish.lock().insert(self.view);
         }
         outcome.is_shown
     }
 
-    /// Waits for the running attempt. Afterwards, the next one starts as if it were the first.
+    /// Withdraws the running attempt, or waits for it if it has begun. Afterwards, the next one
+    /// starts as if it were the first.
     pub(super) async fn reset(&mut self) {
+        std::mem::take(&mut self.withdraw).cancel();
         self.finish().await;
         self.last = None;
+    }
+
+    fn attempt(&self, sink: &Arc<dyn Sink>) -> Attempt {
+        Attempt {
+            views: self.views.clone(),
+            sink: sink.clone(),
+            schema: self.schema.clone(),
+            was_shown: self.last.as_ref().is_some_and(|last| last.is_shown),
+        }
     }
 
     async fn finish(&mut self) {
@@ -119,16 +139,38 @@ impl Publisher {
     }
 }
 
-async fn attempt(sink: Arc<dyn Sink>, schema: Option<Schema>, was_shown: bool) -> Outcome {
-    let mut fields = Vec::new();
-    if let Some((text, order)) = schema {
-        let list = || StateSchema::new(Some(&text)).scalar_fields(&order);
-        fields = offload(text.as_str().len(), list).await;
+/// One attempt to publish a generation.
+struct Attempt {
+    views: Views,
+    sink: Arc<dyn Sink>,
+    schema: Option<Schema>,
+    was_shown: bool,
+}
+
+impl Attempt {
+    /// Does nothing if `withdraw` is cancelled while it waits for its turn.
+    async fn run(self, withdraw: CancellationToken) -> Outcome {
+        let is_in_database = self.sink.transactional().is_some();
+        if !is_in_database || self.views.0.parts.store.dialect() == Dialect::Sqlite {
+            return self.show().await;
+        }
+        match withdraw.run_until_cancelled(self.views.0.publishing.lock()).await {
+            Some(_turn) => self.show().await,
+            None => Outcome { is_shown: self.was_shown, failure: None },
+        }
     }
-    let Err(error) = sink.show(&fields).await else {
-        return Outcome { is_shown: true, failure: None };
-    };
-    // Readers must not stay with a replaced generation because of the fields.
-    let is_shown = was_shown || (!fields.is_empty() && sink.show(&[]).await.is_ok());
-    Outcome { is_shown, failure: Some((error, Instant::now())) }
+
+    async fn show(&self) -> Outcome {
+        let mut fields = Vec::new();
+        if let Some((text, order)) = &self.schema {
+            let list = || StateSchema::new(Some(text)).scalar_fields(order);
+            fields = offload(text.as_str().len(), list).await;
+        }
+        let Err(error) = self.sink.show(&fields).await else {
+            return Outcome { is_shown: true, failure: None };
+        };
+        // Readers must not stay with a replaced generation because of the fields.
+        let is_shown = self.was_shown || (!fields.is_empty() && self.sink.show(&[]).await.is_ok());
+        Outcome { is_shown, failure: Some((error, Instant::now())) }
+    }
 }

@@ -72,6 +72,7 @@ impl Views {
             turns: Turns::default(),
             cached_under: Arc::default(),
             republish: Mutex::default(),
+            publishing: tokio::sync::Mutex::default(),
             delayed_drops: Mutex::default(),
             orphans_dropped: OnceCell::new(),
             restarts: AtomicBool::new(false),

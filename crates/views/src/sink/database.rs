@@ -268,7 +268,7 @@ impl Database {
 #[async_trait]
 impl Sink for Database {
     async fn prepare(&self) -> Result<(), SinkError> {
-        self.store.execute(self.create()).await?;
+        self.create_tables().await?;
         Ok(self.prepare_totals().await?)
     }
 

@@ -497,9 +497,12 @@ impl SqlStore for MysqlStore {
             // Setup statements contain no user data, so their errors may quote the server.
             let error = if sql.values.is_empty() { setup_error } else { read_error };
             let statement = statement::with_values(sql)?;
-            let outcome = match sql.changes_schema() {
-                true => self.pool.alter(statement.as_bytes()).await,
-                false => self.pool.execute(statement.as_bytes()).await,
+            let outcome = if sql.replaces_view() {
+                self.pool.alter_with_short_wait(statement.as_bytes()).await
+            } else if sql.changes_schema() {
+                self.pool.alter(statement.as_bytes()).await
+            } else {
+                self.pool.execute(statement.as_bytes()).await
             };
             touched += outcome.map_err(error)?;
         }

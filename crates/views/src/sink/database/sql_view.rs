@@ -6,6 +6,9 @@
 //! A column has the same type, collation and values whether it is stored or computed. It is NULL if
 //! its SQL type cannot hold the value. If only the table cannot, the value is computed. No index
 //! serves such an expression, so a stored column that needs none is shown as it is.
+//!
+//! MySQL and MariaDB rewrite the query of a view, so it carries a hash of its original text. That
+//! shows whether a view has to be replaced.
 
 mod field;
 mod mysql;
@@ -19,12 +22,21 @@ use crate::definition::{COLUMN_MAX, ColumnSet, KEY};
 use crate::sink::SinkError;
 use data_encoding::HEXLOWER;
 use field::{Computed, Numbers, json_path};
+use quokka_storage::store::table::text;
 use quokka_storage::store::{Dialect, Sql};
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 
 /// The most columns of an SQL view. With more than 1,017, InnoDB could not hold a copy of it.
 const COLUMNS_MAX: usize = 1000;
+
+/// These find a view by its name and the hash of its query. On a server, a view runs with the
+/// privileges of its definer, so that of another user has to be replaced.
+const FIND_ON_SQLITE: &str =
+    "SELECT name FROM sqlite_master WHERE type = 'view' AND name = ? AND INSTR(sql, ?) > 0";
+const FIND_ON_SERVERS: &str = "SELECT TABLE_NAME FROM information_schema.VIEWS \
+    WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME = ? AND INSTR(VIEW_DEFINITION, ?) > 0 \
+    AND CAST(DEFINER AS BINARY) = CAST(CURRENT_USER() AS BINARY)";
 
 /// A column of the table.
 #[derive(Clone, Copy)]
@@ -37,11 +49,26 @@ struct Stored<'d> {
 }
 
 impl Database {
-    /// Creates or replaces the SQL view. It keeps its grants.
+    /// Creates the SQL view, or replaces it if it differs. It keeps its grants.
     pub(super) async fn publish_sql_view(&self, fields: &[ScalarField]) -> Result<(), SinkError> {
         let unfit = self.columns_with_unfit_values().await?;
-        self.store.execute(self.create_sql_view(fields, unfit)).await?;
+        let select = self.select_of_sql_view(fields, unfit);
+        let hash = HEXLOWER.encode(&Sha256::digest(&select)[..16]);
+        if !self.has_sql_view(&hash).await? {
+            let select = format!("{select} AND '{hash}' IS NOT NULL");
+            self.store.execute(self.replace_sql_view(&select)).await?;
+        }
         Ok(())
+    }
+
+    async fn has_sql_view(&self, hash: &str) -> Result<bool, SinkError> {
+        let find = match self.store.dialect() {
+            Dialect::Sqlite => FIND_ON_SQLITE,
+            Dialect::MySql | Dialect::MariaDb => FIND_ON_SERVERS,
+        };
+        let values = vec![text(&self.sql_view()), text(hash)];
+        let found = self.store.select(Sql { text: find.to_owned(), values }, usize::MAX).await?;
+        Ok(!found.is_empty())
     }
 
     /// A schema does not bound the documents that are older than it, so this reads the table.
@@ -52,7 +79,7 @@ impl Database {
         Ok(self.read_unfit_sets().await?.into_iter().fold(0, |all, set| all | set))
     }
 
-    fn create_sql_view(&self, fields: &[ScalarField], unfit: ColumnSet) -> Vec<Sql> {
+    fn select_of_sql_view(&self, fields: &[ScalarField], unfit: ColumnSet) -> String {
         let dialect = self.store.dialect();
         let has_states = !self.definition.omits_states;
         let mut stored = vec![(KEY, KEY)];
@@ -86,9 +113,12 @@ impl Database {
             format!("{value} AS {}", self.quoted(name))
         }));
 
-        let (shown, columns, table) = (self.sql_view(), columns.join(", "), &self.table);
-        let select = format!("SELECT {columns} FROM {table} WHERE {DELETED} = 0");
-        match dialect {
+        format!("SELECT {} FROM {} WHERE {DELETED} = 0", columns.join(", "), self.table)
+    }
+
+    fn replace_sql_view(&self, select: &str) -> Vec<Sql> {
+        let shown = self.sql_view();
+        match self.store.dialect() {
             Dialect::Sqlite => {
                 vec![self.drop_sql_view(), Sql::plain(format!("CREATE VIEW {shown} AS {select}"))]
             }

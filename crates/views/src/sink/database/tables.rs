@@ -7,8 +7,8 @@ use crate::definition::value::Kind;
 use crate::rows::change::{INDEXED_MAX, KEY_MAX};
 use crate::sink::query::Field;
 use quokka_core::ids::ENTITY_ID_LIMIT;
-use quokka_storage::store::table::name;
-use quokka_storage::store::{Dialect, Sql};
+use quokka_storage::store::table::{self, name};
+use quokka_storage::store::{Dialect, Sql, StoreError};
 use sea_query::{ColumnDef, DynIden, Table, TableCreateStatement};
 
 /// The type of a decimal column in MySQL. It leaves seven digits of the largest type for sums.
@@ -26,8 +26,22 @@ pub(super) fn text_type(dialect: Dialect, length: Option<usize>) -> DynIden {
 }
 
 impl Database {
-    /// The statements that create the table and its indexes if they are missing.
-    pub(super) fn create(&self) -> Vec<Sql> {
+    /// Creates the tables and indexes that are missing, except those of totals.
+    pub(super) async fn create_tables(&self) -> Result<(), StoreError> {
+        let (main, mut statements) = self.create();
+        // Even if the table exists, MySQL waits for the transactions that have read its SQL view.
+        let may_wait = self.store.dialect() == Dialect::MySql;
+        if !may_wait || !table::exists(&*self.store, &self.table).await? {
+            statements.insert(0, main);
+        }
+        if !statements.is_empty() {
+            self.store.execute(statements).await?;
+        }
+        Ok(())
+    }
+
+    /// The statement that creates the table of the rows, and those that must follow it.
+    fn create(&self) -> (Sql, Vec<Sql>) {
         let dialect = self.store.dialect();
         let mut table = self.table_with_columns();
         let mut further = Vec::new();
@@ -60,7 +74,7 @@ impl Database {
         further.extend(self.create_replaced_words_table());
         further.extend(self.has_source_index().then(|| self.create_source_table()));
         further.extend(self.element_tables().flat_map(|it| it.create()));
-        std::iter::once(dialect.schema(&table)).chain(further).collect()
+        (dialect.schema(&table), further)
     }
 
     fn table_with_columns(&self) -> TableCreateStatement {

@@ -6,7 +6,7 @@
 //! which shows a failover, a demoted primary and such a proxy at no extra cost. Once a poll
 //! suggests such a proxy, every read is preceded by a test, and refused while the test fails.
 
-use super::{Failure, LockWait, NotConnected, Pool};
+use super::{Failure, LockWait, NotConnected, Pool, lock_wait};
 use crate::store::error::{mysql_is_null, mysql_is_read_only};
 use crate::store::mysql::requirements::{INCARNATION, Responder};
 use crate::store::mysql::rows::Cells;
@@ -145,6 +145,21 @@ impl Pool {
     /// Like `execute`, for a statement that creates or drops a table or view.
     pub(in crate::store::mysql) async fn alter(&self, statement: &[u8]) -> Result<u64, Failure> {
         self.run_pinned(&[statement], false, usize::MAX).await.map(most)
+    }
+
+    /// Like `alter`, but waits for its lock for only a second, because the statements of other
+    /// clients queue behind it. Vitess has no such setting.
+    pub(in crate::store::mysql) async fn alter_with_short_wait(
+        &self,
+        statement: &[u8],
+    ) -> Result<u64, Failure> {
+        if self.is_vitess() {
+            return self.alter(statement).await;
+        }
+        // After a failure, the connection is closed instead.
+        let restore = format!("SET lock_wait_timeout = {}", lock_wait(self.0.statement_timeout));
+        let statements = [b"SET lock_wait_timeout = 1", statement, restore.as_bytes()];
+        self.run_pinned(&statements, false, usize::MAX).await.map(most)
     }
 
     async fn run_pinned(
