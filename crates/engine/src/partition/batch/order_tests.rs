@@ -4,7 +4,7 @@ use crate::partition::shared::RECORDED_BYTES_MAX;
 use crate::partition::simulation::{
     Counter, account, command, node, node_with, run_to_string, to_string,
 };
-use crate::partition::{Command, Partitions, Pending, WhenFull};
+use crate::partition::{Command, CommandError, Overload, Partitions, Pending, WhenFull};
 use futures_util::future::join_all;
 use quokka_core::Event;
 use quokka_testing::memory::{Fault, MANY_FAULTS, MemoryStore, NO_FAULTS};
@@ -18,12 +18,14 @@ use std::time::Duration;
 #[tokio::test(start_paused = true)]
 async fn commands_of_one_entity_run_in_submission_order() {
     for seed in 0..90 {
+        let has_faults = seed % 3 != 0;
         let store =
-            MemoryStore::simulated(seed, 1, if seed % 3 == 0 { NO_FAULTS } else { MANY_FAULTS });
+            MemoryStore::simulated(seed, 1, if has_faults { MANY_FAULTS } else { NO_FAULTS });
         store.repeats_appends.store(seed % 3 == 2, Ordering::Relaxed);
         let node = node(&store);
         let mut rng = StdRng::seed_from_u64(seed);
         let mut pending = Vec::new();
+        let mut refused = Vec::new();
         for number in 0..300 {
             // `top_up` fails on a new entity, but would succeed after a later `add`.
             let line = match rng.random_range(0..20) {
@@ -32,10 +34,16 @@ async fn commands_of_one_entity_run_in_submission_order() {
                 _ => format!("add {}", rng.random_range(-2..5)),
             };
             let entity = &["a".to_owned(), format!("b{}", number / 10)][rng.random_range(0..2)];
-            let submitted = node
-                .submit(&account(), command(entity, &format!("{number:03}"), &line), WhenFull::Wait)
-                .await
-                .unwrap();
+            let id = format!("{number:03}");
+            let next = command(entity, &id, &line);
+            let submitted = match node.submit(&account(), next, WhenFull::Wait).await {
+                // Several outages in a row can keep the queue full for longer than the timeout.
+                Err(CommandError::Overloaded(Overload::QueueFull)) if has_faults => {
+                    refused.push(id);
+                    continue;
+                }
+                submitted => submitted.unwrap(),
+            };
             // Some callers disconnect, before or after their command has started.
             if rng.random_range(0..20) > 0 {
                 pending.push(submitted);
@@ -45,6 +53,8 @@ async fn commands_of_one_entity_run_in_submission_order() {
         join_all(pending.into_iter().map(Pending::answer)).await;
         node.shut_down().await;
         let mut rows: Vec<Event> = store.rows().into_iter().map(|row| row.event).collect();
+        let was_refused = |row: &&Event| refused.iter().any(|id| id == row.command_id.as_str());
+        assert_eq!(rows.iter().find(was_refused), None, "seed {seed}");
         rows.sort_by(|a, b| (&a.entity_id, a.version).cmp(&(&b.entity_id, b.version)));
         for pair in rows.windows(2).filter(|pair| pair[0].entity_id == pair[1].entity_id) {
             assert!(
