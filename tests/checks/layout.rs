@@ -173,6 +173,19 @@ fn event_tables_never_hide_a_conflict() {
     );
 }
 
+/// On MySQL, reading that table fails while any session's statement has an emoji.
+#[test]
+fn sessions_are_listed_with_show_processlist() {
+    let table = concat!("information_schema.", "processlist");
+    let sources = sources(&["tests", "benches"]).into_iter();
+    assert_none(
+        sources
+            .filter(|path| code(path).to_ascii_lowercase().contains(table))
+            .map(|path| format!("{} reads {table}: use SHOW PROCESSLIST", path.display()))
+            .collect(),
+    );
+}
+
 #[test]
 fn no_test_is_ignored() {
     let mark = concat!("#[", "ignore");

@@ -487,14 +487,14 @@ fn unpacked_mysql() -> Option<Vec<String>> {
     ])
 }
 
-/// The ids of the sessions whose columns of `SHOW PROCESSLIST` have these values, of which `Info`
-/// is a prefix. MySQL's table in `information_schema` fails while any statement has an emoji.
+/// The ids of the sessions whose columns of `SHOW PROCESSLIST` have these values, or start with
+/// them for `Info` and `State`. MySQL's table of sessions fails while any statement has an emoji.
 pub async fn sessions(admin: &mut Conn, wanted: &[(&str, &str)]) -> Vec<u64> {
     let rows: Vec<mysql_async::Row> = admin.query("SHOW PROCESSLIST").await.unwrap();
     let matches = |row: &&mysql_async::Row| {
         wanted.iter().all(|&(column, text)| {
             let found = row.get::<Option<Vec<u8>>, _>(column).unwrap().unwrap_or_default();
-            if column == "Info" {
+            if matches!(column, "Info" | "State") {
                 found.starts_with(text.as_bytes())
             } else {
                 found == text.as_bytes()
@@ -502,4 +502,10 @@ pub async fn sessions(admin: &mut Conn, wanted: &[(&str, &str)]) -> Vec<u64> {
         })
     };
     rows.iter().filter(matches).map(|row| row.get("Id").unwrap()).collect()
+}
+
+/// The number of sessions in the database of `admin` that wait for a lock on a table or a view.
+pub async fn lock_waits(admin: &mut Conn) -> usize {
+    let database: String = admin.query_first("SELECT DATABASE()").await.unwrap().unwrap();
+    sessions(admin, &[("db", database.as_str()), ("State", "Waiting for table")]).await.len()
 }

@@ -6,7 +6,7 @@ use crate::store::until;
 use crate::support::cluster::Nodes;
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::quokka::client_builder;
-use crate::support::server::Engine;
+use crate::support::server::{Engine, lock_waits};
 use mysql_async::prelude::Queryable;
 
 const INDEXED: &str = "export const query = { columns: { n: 'integer' }, indexes: [['n']] };";
@@ -70,12 +70,7 @@ async fn fresh_reads_after_a_failover_that_loses_only_writes_of_a_view() {
     let mut observer = database.admin().await;
     admin.query_drop("LOCK TABLES quokka_v1_list WRITE").await.unwrap();
     let fail_over = async {
-        let waiting = "SELECT COUNT(*) FROM information_schema.processlist \
-            WHERE db = DATABASE() AND state LIKE 'Waiting for table%'";
-        until("the query waits for the lock", async || {
-            observer.query_first::<u64, _>(waiting).await.unwrap() >= Some(1)
-        })
-        .await;
+        until("the query waits for the lock", async || lock_waits(&mut observer).await >= 1).await;
         admin.query_drop(LOSE_ROWS).await.unwrap();
         proxy.set(Fault::Rewrite(SERVER_ID, "10000000001"));
         // This reads the heads, so that the node notices.
@@ -316,12 +311,7 @@ async fn a_locked_table_holds_up_no_query_view_or_feed_of_another_type() {
     node.put_items([("a".into(), json!({"n": 1}))]).await;
     let (mut locker, mut admin) = (db.servers().await.remove(0), db.servers().await.remove(0));
     locker.query_drop("LOCK TABLES busy WRITE").await.unwrap();
-    let waiting = "SELECT COUNT(*) FROM information_schema.processlist \
-                   WHERE db = DATABASE() AND state LIKE 'Waiting for table%'";
-    until("a poll waits for the lock", async || {
-        admin.query_first::<u64, _>(waiting).await.unwrap() >= Some(1)
-    })
-    .await;
+    until("a poll waits for the lock", async || lock_waits(&mut admin).await >= 1).await;
 
     writer.ok("item/b/put", json!({"n": 2})).await;
     node.until("entities/item?n=2&min=$any", |it| it["entities"][0]["entity_id"] == "b").await;

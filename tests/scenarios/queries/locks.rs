@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::store::until;
-use crate::support::server::Database;
+use crate::support::server::{Database, lock_waits};
 use futures_util::future::join_all;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
@@ -44,13 +44,6 @@ async fn open_report(db: &TestDb) -> Conn {
     report
 }
 
-/// The number of connections that wait for a lock on a table or a view.
-async fn waiting(admin: &mut Conn) -> usize {
-    let count = "SELECT COUNT(*) FROM information_schema.processlist \
-        WHERE db = DATABASE() AND state LIKE 'Waiting for table%'";
-    admin.query_first(count).await.unwrap().unwrap()
-}
-
 async fn an_open_report_takes_one_connection(database: Database) {
     let db = TestDb::Server(database);
     let code = items("");
@@ -63,7 +56,7 @@ async fn an_open_report_takes_one_connection(database: Database) {
     write_types(&code, "{ n: { type: 'integer' } }");
     has(&node.reload().await, 200, "");
     until("each view was tried", async || {
-        assert!(waiting(&mut admin).await <= 1);
+        assert!(lock_waits(&mut admin).await <= 1);
         node.ok("item/x/put", json!({})).await;
         server.log().matches("cannot update the columns").count() == TYPES.len()
     })
@@ -132,10 +125,10 @@ async fn appends_to_a_locked_table_leave_connections_for_other_types(database: D
         }
     };
     let check = async {
-        until("the appends wait", async || waiting(&mut admin).await >= SHARE).await;
+        until("the appends wait", async || lock_waits(&mut admin).await >= SHARE).await;
         for _ in 0..20 {
             node.ok("item/x/put", json!({})).await;
-            assert!(waiting(&mut admin).await <= SHARE);
+            assert!(lock_waits(&mut admin).await <= SHARE);
         }
     };
     tokio::select! {

@@ -5,7 +5,7 @@ use super::watch::{Watch, request};
 use crate::access::new_token;
 use crate::store::until;
 use crate::support::quokka::{Server, Setup, client, get, send};
-use crate::support::server::Engine;
+use crate::support::server::{Engine, lock_waits};
 use crate::support::test_db::TestDb;
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
@@ -153,12 +153,7 @@ async fn live_totals_are_updated_while_other_queries_hold_all_slots() {
             while send(client().get(&url).timeout(Duration::from_secs(120))).await.is_ok() {}
         });
     }
-    let waiting = "SELECT COUNT(*) FROM information_schema.processlist \
-                   WHERE db = DATABASE() AND state LIKE 'Waiting for table%'";
-    until("all query slots are taken", async || {
-        admin.query_first::<u64, _>(waiting).await.unwrap() >= Some(4)
-    })
-    .await;
+    until("all query slots are taken", async || lock_waits(&mut admin).await >= 4).await;
     command(&server, "sale/a/put", &json!({"shop": "north"})).await;
     for index in [0, 1] {
         watch.until(index, |event| event["groups"][0]["count"] == 1).await;
