@@ -372,8 +372,7 @@ impl Views {
         let is_alone = |event: &Event| {
             !event.is_erased() && event.bundle.as_ref().is_none_or(|part| part.size == 1)
         };
-        let cached = tail.recent().after(partition, after, 1);
-        if let Some(entry) = cached.unwrap_or_default().first() {
+        if let Some(entry) = tail.cached_after(partition, after) {
             return Ok(is_alone(entry.event()));
         }
         let stored = match tail.log().rows_seen(partition, after, 1, 1).await {

@@ -57,6 +57,8 @@ pub struct Tail {
     followed: Mutex<Followed>,
     schedule: Mutex<Schedule>,
     requests: Mutex<Requests>,
+    /// Held while own commits move to `recent`, so that nobody finds one in neither place.
+    moving_own: Mutex<()>,
     poll_requested: Notify,
     /// Notified when a type gets a follower, or the interval changes.
     schedule_changed: Notify,
@@ -117,6 +119,7 @@ impl Tail {
             followed: Mutex::default(),
             schedule: Mutex::default(),
             requests: Mutex::default(),
+            moving_own: Mutex::default(),
             poll_requested: Notify::new(),
             schedule_changed: Notify::new(),
             follower_added: Notify::new(),

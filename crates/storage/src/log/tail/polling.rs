@@ -164,7 +164,7 @@ impl Tail {
         cut.heads.sort();
         // An acknowledged commit of this node needs neither a barrier nor a read of its events.
         let _ = timeout(OWN_WAIT_MAX, published.until_acknowledged(&cut.heads)).await;
-        self.cache_own(read_start, &published.take_commits());
+        self.cache_untaken(read_start);
         let is_connected = self.log.read_start() == read_start;
         // Heads that differ from the known ones mean writes by other nodes, or a rollback.
         let mut others = Vec::new();
@@ -236,15 +236,34 @@ impl Tail {
     fn take_own(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let read_start = self.log.read_start();
-            let Untaken { heads, commits, .. } = self.log.published().take_all();
-            for (partition, head) in &heads {
-                self.schedule.lock().note_own(partition, *head);
-            }
-            self.cache_own(read_start, &commits);
+            let heads = {
+                let _moving = self.moving_own.lock();
+                let Untaken { heads, commits, .. } = self.log.published().take_all();
+                for (partition, head) in &heads {
+                    self.schedule.lock().note_own(partition, *head);
+                }
+                self.cache_own(read_start, &commits);
+                heads
+            };
             let changes = self.read_changes(heads).await;
             self.settle(read_start, changes);
             self.end_round();
         })
+    }
+
+    /// The event that follows `after`, if no read is needed for it. The caller of a command can ask
+    /// for its event before the polling task has taken it.
+    pub fn cached_after(&self, partition: &Partition, after: u64) -> Option<Arc<Entry>> {
+        let cached = || self.recent().after(partition, after, 1)?.pop();
+        cached().or_else(|| {
+            self.cache_untaken(self.log.read_start());
+            cached()
+        })
+    }
+
+    fn cache_untaken(&self, read_start: ReadStart) {
+        let _moving = self.moving_own.lock();
+        self.cache_own(read_start, &self.log.published().take_commits());
     }
 
     /// Caches the events that their writers have passed on, where they continue the known ones.

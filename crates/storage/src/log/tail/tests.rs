@@ -101,6 +101,19 @@ async fn own_commits_are_cached_as_a_read_returns_them_without_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_own_commit_is_found_before_the_polling_task_has_run() {
+    let fixture = fixture();
+    let _interest = fixture.tail.follow_types(&[account()]);
+    fixture.tail.refresh_types(&[account()]).await.unwrap();
+    let publish = fixture.commit(1..=2).await;
+    publish();
+    let found = |after| fixture.tail.cached_after(&partition(0), after);
+    assert_eq!(found(1).map(|entry| entry.event().event_id), Some(2));
+    assert!(found(2).is_none());
+    assert_eq!(fixture.cached(0).await.map(|events| events.len()), Some(2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn own_commits_never_hide_those_of_others_or_come_twice() {
     let fixture = fixture();
     let _interest = fixture.tail.follow_types(&[account()]);
