@@ -1,7 +1,8 @@
-//! The throughput of a job against that of a bulk request, and its effect on other commands.
+//! The throughput of a job against that of a bulk request, and of both alongside clients.
 //!
 //! ```text
 //! cargo bench --bench jobs -- [--documents N] [--padding BYTES] [--versions N] [--cold] URL
+//! cargo bench --bench jobs -- --clients [--documents N] URL
 //! ```
 //!
 //! Use an empty database.
@@ -11,21 +12,26 @@
 mod server;
 
 use clap::Parser;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quokka_platform::xid;
 use reqwest::Method;
 use serde_json::{Value, json};
 use server::Server;
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 const PRODUCT: &str = "export const commands = { discount: { creates: 'if-missing', handle(state) {
-  state.lot ??= Math.floor(Math.random() * 100);
   if (PADDING) state.description ??= 'x'.repeat(PADDING);
   Object.assign(state, { name: 'Desk lamp', tags: ['eco', 'new'], price: (state.price ?? 1e6) - 1 });
 } } };";
 const ROUNDS: usize = 5;
-/// How long latency is measured in each round, without a job and with one.
+const ROUNDS_WITH_CLIENTS: usize = 3;
+/// How long the clients run alone in each round.
 const PERIOD: Duration = Duration::from_secs(3);
+/// The connections of the clients, and the interval between the commands of each.
+const CLIENTS: [(&str, usize, Duration); 2] =
+    [("200 commands/s", 1, Duration::from_millis(5)), ("64 busy connections", 64, Duration::ZERO)];
 
 #[derive(Parser)]
 struct Args {
@@ -43,6 +49,9 @@ struct Args {
     /// Empties the node's cache with a restart before each measurement of throughput.
     #[arg(long)]
     cold: bool,
+    /// Measures how background work and the clients of another type affect each other.
+    #[arg(long)]
+    clients: bool,
     /// Passed by cargo.
     #[arg(long, hide = true)]
     bench: bool,
@@ -65,9 +74,10 @@ impl Bench {
     /// Returns documents per second.
     async fn bulk(&self, name: &str) -> f64 {
         let line = |n| {
-            let line = json!({"entity_type": "product", "entity_id": format!("p{n:07}"),
-                "command": "discount", "command_id": name});
-            format!("{line}\n")
+            format!(
+                "{{\"entity_type\":\"product\",\"entity_id\":\"p{n:07}\",\
+                 \"command\":\"discount\",\"command_id\":\"{name}\"}}\n"
+            )
         };
         let (body, began) = ((0..self.documents).map(line).collect(), Instant::now());
         let text = self.send(Method::POST, "commands", body).await;
@@ -100,41 +110,72 @@ impl Bench {
         }
     }
 
-    /// The p99 latency in milliseconds of clients that change the same documents without a pause.
-    async fn p99(&self, clients: usize) -> f64 {
-        let end = Instant::now() + PERIOD;
+    /// Runs clients during some work. Returns its result, their commands per second, and their p99
+    /// latency in milliseconds.
+    async fn with_clients(
+        &self,
+        connections: usize,
+        interval: Duration,
+        work: impl Future<Output = f64>,
+    ) -> [f64; 3] {
+        let began = Instant::now();
+        let is_done = Cell::new(false);
         let client = async |first: usize| {
             let mut times = Vec::new();
-            while Instant::now() < end {
-                let id = (times.len() * clients + first) * 7919 % self.documents;
-                let (path, began) = (format!("entities/product/p{id:07}/discount"), Instant::now());
-                self.send(Method::POST, &path, "null".into()).await;
-                times.push(began.elapsed().as_secs_f64() * 1000.0);
+            while !is_done.get() {
+                if !interval.is_zero() {
+                    tokio::time::sleep_until((began + interval * times.len() as u32).into()).await;
+                }
+                let id = (times.len() * connections + first) % 1000;
+                let sent = Instant::now();
+                self.send(Method::POST, &format!("entities/other/o{id}/discount"), "null".into())
+                    .await;
+                times.push(sent.elapsed().as_secs_f64() * 1000.0);
             }
             times
         };
-        percentile(join_all((0..clients).map(client)).await.concat(), 99)
+        let work = async {
+            let result = work.await;
+            is_done.set(true);
+            result
+        };
+        let (result, times) = tokio::join!(work, join_all((0..connections).map(client)));
+        let times = times.concat();
+        [result, times.len() as f64 / began.elapsed().as_secs_f64(), percentile(times, 99)]
     }
 
-    /// Prints the effect of jobs with these filters on the clients' latency.
-    async fn compare_latencies(&self, all: &Value, few: &Value) {
-        for (clients, share, filter) in
-            [(1, "all", all), (1, "1%", few), (4, "all", all), (32, "all", all)]
-        {
-            let mut rounds = Vec::new();
-            for _ in 0..ROUNDS {
-                let (alone, began) = (self.p99(clients).await, Instant::now());
-                let path = self.start(Some(filter)).await;
-                let with_job = self.p99(clients).await;
-                assert_eq!(self.status(&path).await["state"], "running", "too few documents");
-                self.send(Method::DELETE, &path, String::new()).await;
-                rounds.push([alone, with_job / alone, self.rate(&path, began).await]);
+    /// Returns the documents per second of a job or a bulk request.
+    async fn run(&self, is_job: bool) -> f64 {
+        let began = Instant::now();
+        match is_job {
+            true => self.rate(&self.start(None).await, began).await,
+            false => self.bulk(&xid::new().to_string()).await,
+        }
+    }
+
+    async fn compare_with_clients(&self) {
+        for (work, is_job) in [("a bulk request", false), ("a job", true)] {
+            let mut rounds = CLIENTS.map(|_| Vec::new());
+            for _ in 0..ROUNDS_WITH_CLIENTS {
+                // Until then, the pace is that for the earlier clients.
+                tokio::time::sleep(PERIOD + Duration::from_secs(1)).await;
+                let idle = self.run(is_job).await;
+                for ((_, connections, interval), rounds) in CLIENTS.into_iter().zip(&mut rounds) {
+                    let nothing = tokio::time::sleep(PERIOD).map(|()| 0.0);
+                    let [_, usual_rate, usual_p99] =
+                        self.with_clients(connections, interval, nothing).await;
+                    let [speed, rate, p99] =
+                        self.with_clients(connections, interval, self.run(is_job)).await;
+                    rounds.push([idle, speed / idle, rate / usual_rate, usual_p99, p99]);
+                }
             }
-            let [alone, ratio, rate] = medians(&rounds);
-            println!(
-                "  {clients} clients, {share} match: p99 {alone:.1} ms, \
-                 {ratio:.2} times that at {rate:.0} documents/s"
-            );
+            for ((clients, ..), rounds) in CLIENTS.into_iter().zip(rounds) {
+                let [idle, speed, kept, usual_p99, p99] = medians(&rounds);
+                println!(
+                    "{work} keeps {speed:.2} of {idle:.0} documents/s beside {clients}, which keep \
+                     {kept:.2} of their rate; their p99 goes from {usual_p99:.1} to {p99:.1} ms"
+                );
+            }
         }
     }
 }
@@ -152,30 +193,31 @@ fn medians<const N: usize>(rounds: &[[f64; N]]) -> [f64; N] {
 async fn main() {
     let (args, directory) = (Args::parse(), tempfile::tempdir().unwrap());
     let code = PRODUCT.replace("PADDING", &args.padding.to_string());
-    std::fs::write(directory.path().join("product.js"), code).unwrap();
+    for file in ["product.js", "other.js"] {
+        std::fs::write(directory.path().join(file), &code).unwrap();
+    }
     let start = || Server::start(&args.url, &["--entities", directory.path().to_str().unwrap()]);
     let mut bench =
         Bench { client: reqwest::Client::new(), server: start(), documents: args.documents };
-    let prepare = async |bench: &mut Bench| {
+    let prepare = |bench: &mut Bench| {
         if args.cold {
             bench.server = start();
         }
-        // Until then, a job yields to the sender of the last request.
-        tokio::time::sleep(Duration::from_secs(1)).await;
     };
     for version in 0..args.versions {
         bench.bulk(&format!("version-{version}")).await;
     }
-    let (all, few, none) = (json!({"tags": "eco"}), json!({"lot": 0}), json!({"tags": "old"}));
-    println!("Documents at version {} or later", args.versions);
-    bench.compare_latencies(&all, &few).await;
+    if args.clients {
+        return bench.compare_with_clients().await;
+    }
+    let (all, none) = (json!({"tags": "eco"}), json!({"tags": "old"}));
     let cases = [("no filter", None), ("all match", Some(&all)), ("none matches", Some(&none))];
     let mut rounds = cases.map(|_| Vec::new());
     for round in 0..ROUNDS {
-        prepare(&mut bench).await;
+        prepare(&mut bench);
         let bulk = bench.bulk(&format!("bulk-{round}")).await;
         for ((_, filter), rounds) in cases.iter().zip(&mut rounds) {
-            prepare(&mut bench).await;
+            prepare(&mut bench);
             let began = Instant::now();
             let rate = bench.rate(&bench.start(*filter).await, began).await;
             rounds.push([rate, rate / bulk]);
@@ -185,6 +227,4 @@ async fn main() {
         let [rate, ratio] = medians(&rounds);
         println!("{name}: {rate:.0} documents/s, {ratio:.2} of a bulk request");
     }
-    println!("Documents at version {} or later", args.versions + 3 * ROUNDS);
-    bench.compare_latencies(&all, &few).await;
 }

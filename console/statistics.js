@@ -88,10 +88,23 @@ function loadTable(nodes) {
     return [
       node,
       h("td.number", of("queue_depth")),
+      h("td.number", of("commands_shed_total")),
+      backgroundPace(gauges),
       ...limited.map((name) => h("td.number", of(name), h("small", ` of ${of(`${name}_max`)}`))),
       h("td.number", size(Number(gauges.process_resident_memory_bytes ?? 0))),
     ];
   });
-  const heads = ["queued commands", "database connections", "client connections", "feed followers"];
+  const heads = [
+    "queued commands", "shed commands", "background work", "database connections",
+    "client connections", "feed followers",
+  ];
   return card("Load", null, table(["node", ...heads, "memory"], rows));
+}
+
+/** @param {Record<string, any>} gauges */
+function backgroundPace(gauges) {
+  const reason = ["latency", "throughput"]
+    .find((it) => Number(gauges[`quokka_background_limited{reason="${it}"}`]) > 0);
+  const percent = Math.round(Number(gauges.quokka_background_share) * 100);
+  return reason ? `${percent}% of the time, for the clients' ${reason}` : "full speed";
 }

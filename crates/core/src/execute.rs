@@ -13,6 +13,7 @@ use super::ids::{CommandId, CommandName, EntityId, EntityKey, Version};
 use super::json::Json;
 use super::unique::{UniqueChange, UniqueValue, ValueHash};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// Whether a command applies to new entities, existing ones, or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +135,8 @@ pub struct Work {
     pub done: usize,
     /// How many more bytes of rows the batch may produce.
     pub bytes_left: usize,
+    /// No further command starts after the batch has run for this long.
+    pub time_max: Option<Duration>,
     /// The size limit of one row.
     pub row_bytes_max: usize,
     /// Whether commands run after a rejected or failed one.
@@ -469,10 +472,21 @@ impl Work {
     pub fn record(&mut self, outcome: Outcome) -> Outcome {
         let bundle = self.tasks[self.done].bundle;
         let outcome = self.count(outcome);
-        if self.after_refusal == AfterRefusal::EndBundle && outcome.response().is_none() {
-            self.ended = Some(bundle);
+        match self.after_refusal {
+            AfterRefusal::EndBundle if outcome.response().is_none() => self.ended = Some(bundle),
+            // No command may overtake a deferred one.
+            AfterRefusal::GoOn if matches!(outcome, Outcome::NoRoom) => self.bytes_left = 0,
+            AfterRefusal::EndBundle | AfterRefusal::GoOn => {}
         }
         outcome
+    }
+
+    /// Defers the remaining commands if the batch has used up its time. Call it only after a
+    /// command, so that every batch makes progress.
+    pub fn check_time(&mut self, elapsed: Duration) {
+        if self.time_max.is_some_and(|time_max| elapsed >= time_max) {
+            self.bytes_left = 0;
+        }
     }
 
     fn count(&mut self, outcome: Outcome) -> Outcome {

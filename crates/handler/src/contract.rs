@@ -13,6 +13,8 @@ use sha2::{Digest, Sha256};
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// An entity type and its commands, at one version of their code.
 #[derive(Debug, Clone)]
@@ -149,6 +151,12 @@ pub trait Handlers: Any + Send + Sync {
         false
     }
 
+    /// How long a command has recently taken, without its wait for a process. Zero if that is
+    /// unknown.
+    fn time_per_command(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Runs all commands of the batch in order, as specified by [`Work::run_next`].
     ///
     /// JavaScript handlers are stopped at their resource limits. The call as a whole fails only if
@@ -247,7 +255,12 @@ pub struct Ran {
 impl Ran {
     /// Runs a batch with handlers that always return full states, never patches.
     pub fn whole(mut work: Work, handlers: &mut (impl Execute + ?Sized)) -> Ran {
-        let outcomes = std::iter::from_fn(|| work.run_next(handlers)).collect();
+        let began = Instant::now();
+        let mut outcomes = Vec::with_capacity(work.tasks.len());
+        while let Some(outcome) = work.run_next(handlers) {
+            outcomes.push(outcome);
+            work.check_time(began.elapsed());
+        }
         let states = work
             .entities
             .into_iter()

@@ -4,6 +4,7 @@
 //! the server. Both implement [`Handlers`], and neither touches the database.
 
 mod contract;
+mod cost;
 pub mod cpu;
 pub mod integers;
 pub mod job_filter;

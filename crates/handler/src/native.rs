@@ -454,7 +454,7 @@ impl Entity {
         };
         let code =
             Arc::new(Code { entity_type, commands, state, reshape, unique, expires, random });
-        Ok(Arc::new(NativeHandlers { description, code }))
+        Ok(Arc::new(NativeHandlers { description, code, cost: Default::default() }))
     }
 }
 

@@ -101,6 +101,7 @@ async fn outcomes(
             // This keeps the batch out of calls shared with commands, which have other limits.
             after_refusal: AfterRefusal::EndBundle,
             ended: None,
+            time_max: None,
             shape,
         };
         made.extend(handlers.run(work).await?.outcomes);

@@ -6,6 +6,7 @@
 //! - [`http_client`]: connections to a quokka server.
 //! - [`backoff`]: delays between retries.
 //! - [`task`], [`supervisor`]: spawning tasks, and restarting background components.
+//! - [`pacing`]: how fast background work may run.
 //! - [`invariant`]: checks before irreversible writes.
 //! - [`xid`]: unique ids.
 //! - [`opaque`]: a box that shortens the build.
@@ -23,6 +24,7 @@ pub mod invariant;
 pub mod logging;
 pub mod metrics;
 pub mod opaque;
+pub mod pacing;
 pub mod program;
 pub mod proxy;
 pub mod supervisor;

@@ -8,6 +8,7 @@
 mod calls;
 mod commands;
 mod followers;
+mod load;
 mod names;
 pub mod node;
 mod process;
@@ -20,6 +21,8 @@ pub mod timeline;
 pub use calls::{HookOutcome, count_call, expect_calls};
 pub use commands::{CommandCounters, CommandOutcome, handler_usage};
 pub use followers::{DeliveryMetrics, count_live_query_run};
+pub(crate) use load::record_pace;
+pub use load::{ShedCounters, ShedReason};
 pub use replica::ReplicaMetrics;
 pub use requests::RequestMetrics;
 pub(crate) use spans::SpanMetrics;

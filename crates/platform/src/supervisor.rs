@@ -88,7 +88,7 @@ components! {
     RollbackCheck = "rollback_check";
     /// Runs timers and outgoing calls.
     Tasks = "tasks";
-    /// Updates metrics, evicts idle rate limits, and checks pending tasks at startup.
+    /// Updates metrics and the pace, evicts idle rate limits, and checks pending tasks at startup.
     Upkeep = "upkeep";
     /// Updates views, and notifies their live queries.
     Views = "views";

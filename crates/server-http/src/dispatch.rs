@@ -83,7 +83,11 @@ pub(super) async fn respond(
     }
     tracing::debug!(method = %parts.method, path = parts.uri.path(), status = response.status().as_u16(), request_id = id, trace_id, "request");
     let label = route.map_or(routes::UNKNOWN, |route| route.label);
-    shared.requests.count(label, response.status().as_u16(), began.elapsed());
+    let latency = began.elapsed();
+    shared.requests.count(label, response.status().as_u16(), latency);
+    if route.is_some_and(|it| it.has(Flag::Foreground)) && !response.status().is_server_error() {
+        shared.app.partitions.log().pacer().note_request(latency);
+    }
     let headers = response.headers_mut();
     if shared.app.health.is_draining() && parts.version < Version::HTTP_2 {
         // So that the client's next request goes through the balancer again.
@@ -267,7 +271,7 @@ async fn call(
         (NodeChanges, _) => cluster::report_changes(context, body()?).boxed(),
         (NodeFailures, _) => failures::report(context, body()?).boxed(),
         (NodeStatistics, _) => statistics::report(context, body()?).boxed(),
-        (NodeClients, _) => cluster::report_clients(context, body()?).boxed(),
+        (NodeImpact, _) => cluster::report_impact(context, body()?).boxed(),
         (NodeGather, _) => cluster::gather(context, body()?).boxed(),
         (NodeArchive, _) => cluster::confirm_archive(context, body()?).boxed(),
         (NodeCode, _) => cluster::report_code(context, body()?).boxed(),

@@ -24,8 +24,6 @@ pub struct Options {
     pub bulk_line_max: usize,
     /// The maximum total bytes of bulk responses buffered in temporary files.
     pub bulk_spill_max: u64,
-    /// How many commands of a bulk request are in flight while other clients send single commands.
-    pub bulk_window: usize,
     /// The maximum total bytes of CSV downloads buffered in temporary files.
     pub csv_spill_max: u64,
     /// How many CSV results are read from the database concurrently.

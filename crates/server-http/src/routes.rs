@@ -7,8 +7,8 @@
 use crate::policy::Needs;
 use hyper::Method;
 use percent_encoding::percent_decode_str;
+use quokka_engine::cluster::pacing;
 use quokka_engine::cluster::{gather, heartbeat, link};
-use quokka_engine::tasks::jobs::CLIENTS_PATH;
 use quokka_platform::access::{Area, Right};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -66,6 +66,8 @@ pub(super) enum Flag {
     /// A retry has no further effect. The dispatcher refuses `Idempotency-Key` on other routes
     /// that change something.
     Idempotent,
+    /// Clients wait for it, so background work is paced by its latency.
+    Foreground,
     /// A 404 does not list the path.
     Unlisted,
     /// Monitors or other nodes request it constantly, so it never starts a trace.
@@ -97,7 +99,7 @@ macro_rules! routes {
 routes! {
     ListEntities: [GET HEAD] "/v1/entities/{type}", "list", [],
         |[entity_type, ..]| Needs::Right(Right::Read(entity_type));
-    ReadEntity: [GET HEAD] "/v1/entities/{type}/{id}", "entity", [Json Conditional],
+    ReadEntity: [GET HEAD] "/v1/entities/{type}/{id}", "entity", [Json Conditional Foreground],
         |[entity_type, id, _]| Needs::On(Right::Read(entity_type), id);
     EraseEntity: [DELETE] "/v1/entities/{type}/{id}", "erase", [Conditional Idempotent],
         |[entity_type, id, _]| Needs::On(Right::Erase(entity_type), id);
@@ -105,7 +107,7 @@ routes! {
     MethodNotAllowed: [] "/v1/entities/{type}/{id}/{command}", "history", [NotEmpty], history;
     // This includes commands that are named `events` or `tasks`.
     Command: [POST] "/v1/entities/{type}/{id}/{command}", "command",
-        [Json NotEmpty Conditional Idempotent],
+        [Json NotEmpty Conditional Idempotent Foreground],
         |[entity_type, id, name]| Needs::On(Right::Command { entity_type, name }, id);
     EntityEvents: [GET HEAD] "/v1/entities/{type}/{id}/events", "history", [Json], history;
     BundleEvents: [GET HEAD] "/v1/entities/{type}/{id}/events/{version}/bundle", "history", [Json],
@@ -119,15 +121,17 @@ routes! {
     RunTask: [POST] "/v1/entities/{type}/{id}/tasks/{name}/run", "admin", [Json NotEmpty],
         |_| admin(Area::Tasks);
     // The server generates the id, so the endpoint checks the permission on the entity.
-    CreateEntity: [POST] "/v1/entities/{type}/{command}", "command", [Json Conditional Idempotent],
+    CreateEntity: [POST] "/v1/entities/{type}/{command}", "command",
+        [Json Conditional Idempotent Foreground],
         |[entity_type, name, _]| Needs::Right(Right::Command { entity_type, name });
 
     EraseCaller: [DELETE] "/v1/callers/{name}", "erase", [Rest NotEmpty Idempotent],
         |_| Needs::Right(Right::Erase(ALL_TYPES));
     BulkCommands: [POST] "/v1/commands", "commands", [Idempotent], |_| Needs::Caller;
-    Bundle: [POST] "/v1/bundles", "bundle", [Json Idempotent], |_| Needs::Caller;
-    Hook: [POST] "/v1/hooks/{name}", "hook", [NotEmpty Idempotent], |_| Needs::Signature;
-    ReadEntities: [POST] "/v1/reads", "list", [Json ReadOnly], |_| Needs::Caller;
+    Bundle: [POST] "/v1/bundles", "bundle", [Json Idempotent Foreground], |_| Needs::Caller;
+    Hook: [POST] "/v1/hooks/{name}", "hook", [NotEmpty Idempotent Foreground],
+        |_| Needs::Signature;
+    ReadEntities: [POST] "/v1/reads", "list", [Json ReadOnly Foreground], |_| Needs::Caller;
     Feed: [GET HEAD POST] FEED_PATH, "feed", [ReadOnly], |_| Needs::Caller;
     Find: [POST] "/v1/find", "view", [ReadOnly], |_| Needs::Caller;
     Watch: [POST] "/v1/watch", "view", [ReadOnly], |_| Needs::Caller;
@@ -202,7 +206,7 @@ routes! {
     NodeCode: [POST] CODE_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     NodeFailures: [POST] FAILURES_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     NodeStatistics: [POST] STATISTICS_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
-    NodeClients: [POST] CLIENTS_PATH, "node", [Unlisted Untraced], |_| Needs::Node;
+    NodeImpact: [POST] pacing::PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     NodeGather: [POST] gather::PATH, "node", [Unlisted Untraced], |_| Needs::Node;
     Link: [POST] link::PATH, "link", [Unlisted Untraced], |_| Needs::Node;
 }

@@ -70,6 +70,8 @@ pub struct Config {
     pub archive: Archive,
     /// `[commands]`
     pub commands: Commands,
+    /// `[background]`
+    pub background: Background,
     /// `[tasks]`
     pub tasks: Tasks,
     /// `[handlers]`
@@ -260,6 +262,8 @@ pub struct Commands {
     pub reuse: Reuse,
     /// The maximum number of queued commands in one partition.
     pub queue_max: usize,
+    /// The maximum size of the commands that a node has queued or is running.
+    pub queue_bytes_max: Size,
     /// The maximum number of commands in a batch.
     pub batch_rows_max: usize,
     /// The maximum size of the rows in a batch.
@@ -271,6 +275,15 @@ pub struct Commands {
     pub bundle_timeout: Duration,
     /// The size of the cache of states and responses.
     pub cache_max: Size,
+}
+
+/// `[background]`: the pacing of background work.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Background {
+    /// The latency that it may add to the requests of clients.
+    #[serde(with = "humantime_serde")]
+    pub added_latency: Duration,
 }
 
 /// The response to a reused command id.
@@ -323,8 +336,6 @@ pub struct Limits {
     pub document_max: Size,
     /// The maximum total size of bulk responses buffered in temporary files.
     pub bulk_spill_max: Size,
-    /// How many commands of a bulk request are in flight while other clients send single commands.
-    pub bulk_window: usize,
     /// The maximum total size of CSV downloads buffered in temporary files.
     pub csv_spill_max: Size,
     /// The maximum total size of large read responses that clients have not yet received.
@@ -531,12 +542,14 @@ impl Default for Config {
                 timeout: Duration::from_secs(10),
                 reuse: Reuse::Refuse,
                 queue_max: 10_000,
+                queue_bytes_max: Size::mebibytes(256),
                 batch_rows_max: 1000,
                 batch_bytes_max: Size::mebibytes(8),
                 bundle_max: 1000,
                 bundle_timeout: Duration::from_secs(10),
                 cache_max: Size::mebibytes(128),
             },
+            background: Background { added_latency: Duration::from_millis(10) },
             tasks: Tasks { running_max: 256 },
             handlers: Handlers {
                 deploy: false,
@@ -551,7 +564,6 @@ impl Default for Config {
                 document_max: Size::mebibytes(4),
                 bulk_spill_max: Size::mebibytes(256),
                 csv_spill_max: Size::mebibytes(512),
-                bulk_window: 8,
                 unread_max: Size::mebibytes(256),
                 caller_rate: None,
                 connections_max: 20_000,

@@ -52,6 +52,7 @@ pub(crate) fn work(
         // This keeps the batch from sharing a worker call with other batches.
         after_refusal: AfterRefusal::EndBundle,
         ended: None,
+        time_max: None,
         shape: handlers.description().shape,
     }
 }

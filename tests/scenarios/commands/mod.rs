@@ -9,6 +9,7 @@ mod disconnects;
 mod exactly_once;
 mod hanging;
 mod lost_responses;
+mod overload;
 mod retired;
 mod two_servers;
 mod unknown_names;

@@ -34,6 +34,7 @@ async fn serve(db: &TestDb, entity: Entity) -> Partitions {
         timeout,
         bundle_timeout: timeout,
         queue_max: 10,
+        queue_bytes_max: 1 << 30,
         batch_rows_max: 10,
         batch_bytes_max: size,
         row_bytes_max: size,

@@ -196,3 +196,16 @@ async fn hanging_handlers_do_not_starve_healthy_ones() {
     hanging.iter().for_each(task::Task::abort);
     assert!(waits.iter().all(|count| *count <= 4), "{waits:?}");
 }
+
+#[tokio::test]
+async fn a_batch_that_has_used_its_time_defers_its_other_commands() {
+    let module = Module::of_body("state.n++;").await;
+    let batch = work(Some(r#"{"n":0}"#), &[("run", "0"); 3]);
+    let batch = Work { time_max: Some(std::time::Duration::ZERO), ..batch };
+    let ran = module.handlers.run(batch).await.unwrap();
+    assert!(matches!(
+        ran.outcomes[..],
+        [Outcome::Accepted { .. }, Outcome::NoRoom, Outcome::NoRoom]
+    ));
+    assert_eq!(ran.states[0].as_ref().unwrap().as_str(), r#"{"n":1}"#);
+}

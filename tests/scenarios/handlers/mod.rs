@@ -188,6 +188,7 @@ pub fn work(state: Option<&str>, commands: &[(&str, &str)]) -> Work {
         row_bytes_max: 1 << 20,
         after_refusal: quokka_core::AfterRefusal::GoOn,
         ended: None,
+        time_max: None,
     }
 }
 

@@ -271,7 +271,7 @@ fn refusals() -> Vec<Case> {
         refused("NodeCode", "/v1/cluster/code", 403),
         refused("NodeFailures", "/v1/cluster/failures", 403),
         refused("NodeStatistics", "/v1/cluster/statistics", 403),
-        refused("NodeClients", "/v1/cluster/clients", 403),
+        refused("NodeImpact", "/v1/cluster/impact", 403),
         case("ReadJob", "GET /v1/admin/jobs/none", 404),
         case("CancelJob", "DELETE /v1/admin/jobs/none", 404),
         refused("NodeGather", "/v1/cluster/gather", 403),

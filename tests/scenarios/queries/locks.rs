@@ -11,6 +11,7 @@ crate::store::on_both_servers! { database:
     an_open_report_takes_one_connection
     an_open_report_delays_no_query_or_erasure_after_a_restart
     appends_to_a_locked_table_leave_connections_for_other_types
+    reads_of_a_locked_table_leave_connections_for_other_types
 }
 
 const TYPES: [&str; 4] = ["a", "b", "c", "d"];
@@ -137,4 +138,34 @@ async fn appends_to_a_locked_table_leave_connections_for_other_types(database: D
     }
     locker.query_drop("UNLOCK TABLES").await.unwrap();
     node.ok("busy/last/put", json!({})).await;
+}
+
+async fn reads_of_a_locked_table_leave_connections_for_other_types(database: Database) {
+    /// Of the 16 connections.
+    const SHARE: usize = 12;
+    let db = TestDb::Server(database);
+    let code = items("");
+    code.write("entities/busy.js", &collection(""));
+    let server = code.on(&db).set("storage.pool", "16").start();
+    let node = Api::at(&server.base);
+    let mut admin = db.servers().await.remove(0);
+    let mut locker = db.servers().await.remove(0);
+    locker.query_drop("LOCK TABLES busy WRITE").await.unwrap();
+
+    let keep_reading = async |client: usize| {
+        loop {
+            node.get(&format!("entities/busy/c{client}/events")).await;
+        }
+    };
+    let check = async {
+        until("the reads wait", async || lock_waits(&mut admin).await >= SHARE).await;
+        for _ in 0..20 {
+            node.ok("item/x/put", json!({})).await;
+            assert!(lock_waits(&mut admin).await < 16);
+        }
+    };
+    tokio::select! {
+        _ = join_all((0..32).map(keep_reading)) => unreachable!(),
+        () = check => {}
+    }
 }

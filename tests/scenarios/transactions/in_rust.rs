@@ -59,6 +59,7 @@ async fn rust_handlers_run_and_read_other_entities() {
         timeout,
         bundle_timeout: timeout,
         queue_max: 10,
+        queue_bytes_max: 1 << 30,
         batch_rows_max: 10,
         batch_bytes_max: 1 << 20,
         row_bytes_max: 1 << 20,

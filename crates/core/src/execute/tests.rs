@@ -92,6 +92,7 @@ fn work(lines: &[&str], bytes: usize) -> Work {
         row_bytes_max: 1000,
         after_refusal: AfterRefusal::GoOn,
         ended: None,
+        time_max: None,
     }
 }
 

@@ -154,6 +154,7 @@ impl Frames {
             row_bytes_max: self.world.limits.row_bytes_max,
             after_refusal: AfterRefusal::GoOn,
             ended: None,
+            time_max: None,
             shape: self.interface(&self.entity().entity_type)?.shape,
         })
     }

@@ -27,6 +27,7 @@ pub mod link;
 pub(crate) mod member;
 mod node;
 mod options;
+pub mod pacing;
 pub mod peer;
 pub mod probe;
 pub(crate) mod router;

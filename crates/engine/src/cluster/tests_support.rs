@@ -127,6 +127,7 @@ fn node(store: Arc<dyn Store>, timeout: Duration) -> Partitions {
     let options = partition::Options {
         timeout,
         queue_max: 1000,
+        queue_bytes_max: 1 << 30,
         batch_rows_max: 100,
         batch_bytes_max: 1 << 20,
         row_bytes_max: 1 << 20,

@@ -1,14 +1,12 @@
-//! Signals from commits to the task pollers: a task is due soon, or clients are active.
+//! Signals from commits to the task pollers: a task is due soon.
 
 use super::command::handler_time;
 use parking_lot::Mutex;
 use quokka_core::tasks::{Effects, Firing};
 use quokka_core::{Event, EventOutcome, Partition};
-use quokka_storage::log::Clients;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Tasks due in more than this many milliseconds are left to the poll that runs every second.
@@ -21,14 +19,9 @@ pub struct Alarms {
     /// Notified for addresses that have no poller.
     pub(crate) other: Notify,
     changes: AtomicU64,
-    clients: Arc<Clients>,
 }
 
 impl Alarms {
-    pub(super) fn new(clients: Arc<Clients>) -> Alarms {
-        Alarms { clients, ..Alarms::default() }
-    }
-
     /// Returns the notifier for the poller of an address.
     pub(crate) fn of(&self, address: &str) -> Arc<Notify> {
         self.by_address.lock().entry(address.to_owned()).or_default().clone()
@@ -50,12 +43,6 @@ impl Alarms {
         self.changes.fetch_add(1, Ordering::Release);
         self.by_address.lock().values().for_each(|alarm| alarm.notify_one());
         self.other.notify_one();
-    }
-
-    /// Returns whether clients were busy in the last second, which is about as long as a round of
-    /// timers or a slice of a job would keep them waiting.
-    pub fn has_clients(&self) -> bool {
-        self.clients.were_busy(Duration::from_secs(1))
     }
 
     /// Called after these events have committed.

@@ -16,6 +16,8 @@ pub enum Overload {
     TimedOutRunning,
     /// Other writers kept changing what it acts on.
     Contended,
+    /// The commands ahead of it take too long.
+    Backlog,
 }
 
 impl Overload {

@@ -72,9 +72,11 @@ impl Command {
 /// What to do if the queue is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum WhenFull {
-    /// Fail immediately with [`CommandError::Overloaded`].
+    /// Fail immediately with [`CommandError::Overloaded`]. A client's command also fails if its
+    /// expected wait is too long.
     Refuse,
-    /// Wait for space, until the command's deadline.
+    /// Wait for space, until the command's deadline. That of a client's command is extended for as
+    /// long as its queue moves.
     Wait,
 }
 
@@ -150,6 +152,11 @@ impl From<StoreError> for CommandError {
 
 /// A recorded response, and whether it is a replay.
 pub(crate) type CommandResult = Result<(Arc<CommandResponse>, Replay), CommandError>;
+
+/// Whether a command got as far as its handler or its recorded response.
+pub(super) fn was_handled(result: &CommandResult) -> bool {
+    matches!(result, Ok(_) | Err(CommandError::Failed(_) | CommandError::Reused(_)))
+}
 
 /// One command of a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -87,6 +87,12 @@ impl ActiveHandlers {
         self.commands_per_call.load(Ordering::Relaxed)
     }
 
+    /// How many commands the handlers run in this time, by their recent cost. At least 1.
+    pub(super) fn commands_within(&self, time: Duration) -> usize {
+        let each = self.handlers.time_per_command().as_nanos().max(1);
+        usize::try_from(time.as_nanos() / each).unwrap_or(usize::MAX).max(1)
+    }
+
     /// Adjusts the call size after a call with `commands` commands.
     pub(super) fn note_call(&self, commands: usize, took: Duration) {
         let most = self.commands_per_call();

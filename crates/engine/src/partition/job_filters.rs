@@ -7,7 +7,7 @@ use super::cause::AttemptError;
 use super::handlers::ActiveHandlers;
 use super::shared::{JobFilters, Shared};
 use quokka_core::tasks::{JobId, JobOptions};
-use quokka_core::{Invocation, LoadedEntity, Outcome, Precondition, State, Work};
+use quokka_core::{Invocation, LoadedEntity, Precondition, State, Work};
 use quokka_handler::job_filter::{CompileFilter, Subject};
 use quokka_handler::{Handlers, Ran};
 use quokka_platform::clock::now_micros;
@@ -57,10 +57,6 @@ impl Shared {
             if !work.tasks.is_empty() {
                 let ran = Box::pin(handlers.run(work.clone())).await?;
                 ran.outcomes.iter().for_each(|outcome| drop(work.record(outcome.clone())));
-                // Handlers also count resident states. No command may overtake a deferred one.
-                if matches!(ran.outcomes.last(), Some(Outcome::NoRoom)) {
-                    work.bytes_left = 0;
-                }
                 outcomes.extend(ran.outcomes);
                 for (entity, state) in work.entities.iter_mut().zip(ran.states) {
                     (entity.state, entity.seen) = (state.map(State::Whole), None);

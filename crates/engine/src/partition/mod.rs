@@ -8,10 +8,11 @@
 //! A caller gets a durable response, a failure that certainly had no effect, or
 //! [`CommandError::OutcomeUnknown`]. A caller that disconnects affects no other caller.
 //!
-//! A command goes from `partitions` through its `queue` to a `batch`. Bundles and transactions have
-//! their own scheduler, in `bundle`. Both load entities from `state`, run on a `snapshot`, and end
-//! in `commit`.
+//! A command goes from `partitions` through `admission` and its `queue` to a `batch`. Bundles and
+//! transactions have their own scheduler, in `bundle`. Both load entities from `state`, run on a
+//! `snapshot`, and end in `commit`.
 
+mod admission;
 mod alarms;
 mod batch;
 mod bundle;
@@ -20,6 +21,7 @@ mod cause;
 mod command;
 mod commit;
 mod creations;
+mod deadline;
 mod erasure;
 mod handlers;
 mod in_flight;
@@ -45,6 +47,7 @@ pub use cached_reads::CachedDocument;
 pub use cause::{Outage, Overload};
 pub use command::{BundleError, Bundled, Command, CommandError, Reference, Refusal, WhenFull};
 pub(crate) use command::{BundleResult, CommandResult};
+pub(crate) use deadline::{Class, Deadline, Progress};
 pub use erasure::Closing;
 pub use handlers::keeps;
 pub(crate) use handlers::{is_active, matches_rules};

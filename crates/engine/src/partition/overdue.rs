@@ -135,7 +135,7 @@ impl Shared {
             let permit = timeout_at(deadline, target.requests.reserve()).await;
             let permit = permit.map_err(cannot_expire)?.map_err(cannot_expire)?;
             let waits = target.waits_for_storage.clone();
-            let (envelope, pending) = queue::command(command, deadline, waits, None);
+            let (envelope, pending) = queue::command(command, deadline.into(), waits, None);
             target.send(self, permit, Request::Command(envelope));
             fired.push((timer, pending));
         }

@@ -1,11 +1,13 @@
 //! The entry point of the write path: passes commands to the workers of their partitions, and
 //! bundles and transactions to their scheduler.
 
+use super::admission::{Arrival, Place, QueueMemory, wait_target};
 use super::alarms::Alarms;
 use super::bundle::{BundleContext, Gathering};
 use super::cached_reads::CachedDocument;
 use super::cause::{Outage, Overload};
 use super::command::{BundleResult, Bundled, Command, CommandError, WhenFull};
+use super::deadline::{Class, Deadline};
 use super::handlers::is_active;
 use super::in_flight::UnderWay;
 use super::queue::{self, Envelope, HeldUntilResponse, LookupResult, Pending, Request};
@@ -41,7 +43,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// How long a node may take to load the code of new rules and still count as ready.
 const LOADING_MAX: Duration = Duration::from_secs(5);
-/// How often a transaction that waits for room checks the queue.
+/// How often a command that waits for room checks again.
 const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 struct Inner {
@@ -72,7 +74,8 @@ impl Partitions {
             offered: OfferedStates::default(),
             expiry_times: ExpiryTimes::new(options.cache_bytes_max),
             validator: Validator::new(log.clone()),
-            alarms: Alarms::new(log.clients().clone()),
+            alarms: Alarms::default(),
+            queue_memory: Arc::new(QueueMemory::new(options.queue_bytes_max)),
             options,
             log,
             store,
@@ -152,55 +155,82 @@ impl Partitions {
         sampled: Option<Sampled>,
     ) -> Result<Pending, CommandError> {
         if when_full == WhenFull::Refuse {
-            return self.try_submit_traced(entity_type, command, timeout, kept, sampled);
+            return self.try_submit_traced(entity_type, command, when_full, timeout, kept, sampled);
         }
         if self.is_transaction(entity_type, &command.name) {
             let deadline = Instant::now() + timeout;
-            while self.0.bundles.is_full() && Instant::now() < deadline {
+            while !self.0.bundles.has_room(entity_type, &command) && Instant::now() < deadline {
                 tokio::time::sleep(ROOM_POLL_INTERVAL).await;
             }
             let timeout = deadline.saturating_duration_since(Instant::now());
-            return self.try_submit_traced(entity_type, command, timeout, kept, sampled);
+            return self.try_submit_traced(entity_type, command, when_full, timeout, kept, sampled);
         }
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
-        let (deadline, waits) = (Instant::now() + timeout, queue.waits_for_storage.clone());
+        let class = Class::of(&command, when_full);
+        let deadline = Deadline::new(timeout, class, &queue.progress);
+        let waits = queue.waits_for_storage.clone();
         let (mut envelope, pending) = queue::command(command, deadline, waits, kept);
-        let permit = tokio::time::timeout(timeout, queue.requests.reserve())
-            .await
-            .map_err(|_| CommandError::Overloaded(Overload::QueueFull))?;
+        let room = async {
+            loop {
+                match self.admit(&queue, &envelope, class) {
+                    Ok(place) => return (place, queue.requests.reserve().await),
+                    Err(_) => tokio::time::sleep(ROOM_POLL_INTERVAL).await,
+                }
+            }
+        };
+        let room = envelope.deadline.run(Duration::ZERO, room).await;
+        let (place, permit) = room.ok_or(CommandError::Overloaded(Overload::QueueFull))?;
+        envelope.place = Some(place);
         self.trace(&mut envelope, entity_type, sampled);
         self.enter(&queue, permit, Request::Command(envelope))?;
         Ok(pending)
     }
 
-    /// Like [`Partitions::submit_traced`] with [`WhenFull::Refuse`].
+    /// Like [`Partitions::submit_traced`], but leaves waiting for room to the caller.
     pub(crate) fn try_submit_traced(
         &self,
         entity_type: &EntityType,
         command: Command,
+        when_full: WhenFull,
         timeout: Duration,
         kept: HeldUntilResponse,
         sampled: Option<Sampled>,
     ) -> Result<Pending, CommandError> {
+        let class = Class::of(&command, when_full);
         if self.is_transaction(entity_type, &command.name) {
-            let (mut envelope, pending) =
-                queue::command(command, Instant::now() + timeout, Arc::default(), kept);
+            let deadline = Deadline::from(Instant::now() + timeout);
+            let (mut envelope, pending) = queue::command(command, deadline, Arc::default(), kept);
             self.trace(&mut envelope, entity_type, sampled);
-            self.0.bundles.submit_transaction(entity_type.clone(), envelope)?;
+            self.0.bundles.submit_transaction(entity_type.clone(), envelope, class)?;
             return Ok(pending);
         }
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
-        let (deadline, waits) = (Instant::now() + timeout, queue.waits_for_storage.clone());
+        let deadline = Deadline::new(timeout, class, &queue.progress);
+        let waits = queue.waits_for_storage.clone();
         let (mut envelope, pending) = queue::command(command, deadline, waits, kept);
+        let place = self.admit(&queue, &envelope, class).map_err(CommandError::Overloaded)?;
         let permit = match queue.requests.try_reserve() {
             Err(mpsc::error::TrySendError::Full(())) => {
-                return Err(CommandError::Overloaded(Overload::QueueFull));
+                return Err(CommandError::Overloaded(place.refuse()));
             }
             permit => permit.map_err(|_| mpsc::error::SendError(())),
         };
+        envelope.place = Some(place);
         self.trace(&mut envelope, entity_type, sampled);
         self.enter(&queue, permit, Request::Command(envelope))?;
         Ok(pending)
+    }
+
+    fn admit(&self, queue: &Queue, envelope: &Envelope, class: Class) -> Result<Place, Overload> {
+        let Options { timeout, batch_rows_max, .. } = self.0.shared.options;
+        let handlers = queue.handlers.load();
+        let in_time = handlers.as_ref().map(|it| it.commands_within(wait_target(timeout)));
+        queue.load.admit(Arrival {
+            shard: queue.shard,
+            bytes: envelope.command.documents_len(),
+            deadline: (class == Class::Single).then(|| envelope.deadline.at()),
+            crowded_from: in_time.unwrap_or(usize::MAX).min(batch_rows_max),
+        })
     }
 
     /// Whether a command is a transaction under the active handlers.
@@ -444,6 +474,11 @@ impl Partitions {
     /// Commands waiting in all queues.
     pub fn queue_depth(&self) -> usize {
         self.0.shared.queued.load(Ordering::Relaxed) + self.0.bundles.queue_depth()
+    }
+
+    /// The size of the commands that are waiting or running.
+    pub fn queue_bytes(&self) -> usize {
+        self.0.shared.queue_memory.used()
     }
 
     /// How many commands background work may have in flight without filling a queue.

@@ -6,14 +6,17 @@
 //!
 //! The command's guard ([`HeldUntilResponse`]) is dropped by whichever end finishes first.
 
+use super::admission::Place;
 use super::cause::{Outage, Overload};
-use super::command::{Command, CommandError, CommandResult, handler_time};
+use super::command::{Command, CommandError, CommandResult, handler_time, was_handled};
+use super::deadline::Deadline;
 use super::telemetry::trace::Trace;
 use parking_lot::Mutex;
 use quokka_core::tasks::Firing;
 use quokka_core::{CommandId, CommandResponse, EntityId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
+use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -66,7 +69,9 @@ pub(super) struct Envelope {
     /// The time that the handler sees, in milliseconds since 1970. It is the same for all runs.
     pub(crate) now: i64,
     pub(crate) queued_at: Instant,
-    pub(crate) deadline: Instant,
+    pub(crate) deadline: Deadline,
+    /// `None` for a command that the worker itself has to wait for.
+    pub(crate) place: Option<Place>,
     /// Whether its trial run in quarantine completed, so that it may join a batch.
     pub(crate) is_cleared: bool,
     /// Whether it has waited for the expiry of the holders of its unique values.
@@ -100,9 +105,19 @@ impl Envelope {
         self.ticket.stage.store(QUEUED, Ordering::Release);
     }
 
+    /// See [`Place::step_aside`].
+    pub(super) fn step_aside(&mut self) {
+        if let Some(place) = &mut self.place {
+            place.step_aside();
+        }
+    }
+
     pub(super) fn respond(self, result: CommandResult) {
         if let Some(trace) = &self.trace {
             trace.command_responded(&result);
+        }
+        if let Some(place) = self.place.filter(|_| was_handled(&result)) {
+            place.complete();
         }
         self.ticket.release_held();
         // This fails if the caller has stopped waiting.
@@ -170,7 +185,7 @@ impl WaitsForStorage {
 
 /// The caller's end of a queued command. Dropping it abandons the command unless it is claimed.
 pub struct Pending {
-    deadline: Instant,
+    deadline: Deadline,
     is_fresh_id: bool,
     ticket: Arc<Ticket>,
     waits_for_storage: Arc<WaitsForStorage>,
@@ -180,14 +195,14 @@ pub struct Pending {
 impl Pending {
     /// Waits for the response, at most until the command's deadline.
     pub async fn answer(mut self) -> CommandResult {
-        match tokio::time::timeout_at(self.deadline, &mut self.response).await {
-            Ok(Ok(result)) => result,
+        match self.deadline.run(Duration::ZERO, &mut self.response).await {
+            Some(Ok(result)) => result,
             // The worker panicked while it held the command, or the process is ending.
-            Ok(Err(_)) => Err(CommandError::OutcomeUnknown),
-            Err(_) if self.ticket.leave_queue(ABANDONED) => {
+            Some(Err(_)) => Err(CommandError::OutcomeUnknown),
+            None if self.ticket.leave_queue(ABANDONED) => {
                 Err(self.waits_for_storage.reason(self.is_fresh_id))
             }
-            Err(_) => self.response.try_recv().unwrap_or(Err(CommandError::OutcomeUnknown)),
+            None => self.response.try_recv().unwrap_or(Err(CommandError::OutcomeUnknown)),
         }
     }
 }
@@ -202,7 +217,7 @@ impl Drop for Pending {
 /// Creates both ends of a command.
 pub(super) fn command(
     command: Command,
-    deadline: Instant,
+    deadline: Deadline,
     waits_for_storage: Arc<WaitsForStorage>,
     kept: HeldUntilResponse,
 ) -> (Envelope, Pending) {
@@ -211,7 +226,7 @@ pub(super) fn command(
     let now = handler_time();
     let now = Firing::of(&command.command_id).map_or(now, |firing| firing.handler_time(now));
     let pending = Pending {
-        deadline,
+        deadline: deadline.clone(),
         is_fresh_id: command.is_fresh_id,
         ticket: ticket.clone(),
         waits_for_storage,
@@ -223,6 +238,7 @@ pub(super) fn command(
             now,
             queued_at: Instant::now(),
             deadline,
+            place: None,
             is_cleared: false,
             has_awaited_holders: false,
             not_archived: None,

@@ -1,9 +1,11 @@
 //! The active handlers of each entity type and the queues of its partitions. The worker of a
 //! partition starts when its queue is first needed.
 
+use super::admission::Load;
 use super::batch::worker::Worker;
 use super::command::CommandError;
 use super::commit::turns::Turn;
+use super::deadline::Progress;
 use super::handlers::ActiveHandlers;
 use super::queue::{Arrivals, Request, WaitsForStorage};
 use super::shared::{PartitionContext, Shared};
@@ -32,6 +34,9 @@ struct TypeQueues {
     entity_type: EntityType,
     handlers: Arc<ArcSwapOption<ActiveHandlers>>,
     queues: Box<[OnceLock<Arc<Queue>>]>,
+    load: Arc<Load>,
+    /// The bundles and transactions whose first command is of this type.
+    load_of_bundles: Arc<Load>,
 }
 
 /// The callers' end of a queue.
@@ -39,6 +44,11 @@ pub(super) struct Queue {
     pub(crate) requests: mpsc::Sender<Request>,
     pub(crate) arrivals: Arc<Arrivals>,
     pub(crate) waits_for_storage: Arc<WaitsForStorage>,
+    pub(crate) progress: Progress,
+    pub(crate) shard: ShardId,
+    /// Those of the partition's type.
+    pub(crate) load: Arc<Load>,
+    pub(crate) handlers: Arc<ArcSwapOption<ActiveHandlers>>,
     turn: Arc<Mutex<Turn>>,
 }
 
@@ -83,6 +93,8 @@ impl Registry {
                     entity_type: entity_type.clone(),
                     handlers: Arc::new(ArcSwapOption::new(Some(active(found)))),
                     queues: (0..shards).map(|_| OnceLock::new()).collect(),
+                    load: self.new_load(entity_type),
+                    load_of_bundles: self.new_load(entity_type),
                 })
             });
         }
@@ -90,6 +102,16 @@ impl Registry {
         self.families.store(Arc::new(uses_graph::families(&handlers)));
         self.handlers.store(Arc::new(handlers));
         *self.release.lock() = release;
+    }
+
+    fn new_load(&self, entity_type: &EntityType) -> Arc<Load> {
+        let Shared { log, options, queue_memory, .. } = &*self.shared;
+        Load::new(entity_type, log.shards(), options.timeout, queue_memory.clone())
+    }
+
+    /// `None` for an unknown type.
+    pub(super) fn load_of_bundles(&self, entity_type: &EntityType) -> Option<Arc<Load>> {
+        Some(self.types.load().get(entity_type)?.load_of_bundles.clone())
     }
 
     /// Everything that a command uses under the active handlers.
@@ -150,15 +172,26 @@ impl Registry {
         let (sender, requests) = mpsc::channel(shared.options.queue_max);
         let (arrivals, waits_for_storage, turn): (Arc<_>, Arc<_>, Arc<_>) = Default::default();
         let partition = Partition { entity_type: queues.entity_type.clone(), shard };
+        let progress = Progress::default();
         let context = PartitionContext {
             shared: shared.clone(),
             partition,
             handlers: queues.handlers.clone(),
             arrivals: Arc::clone(&arrivals),
             waits_for_storage: Arc::clone(&waits_for_storage),
+            progress: progress.clone(),
         };
         let worker = Worker::new(Arc::new(context), requests, Arc::clone(&turn));
         task::spawn_tracked(&shared.workers, worker.run());
-        Queue { requests: sender, arrivals, waits_for_storage, turn }
+        Queue {
+            requests: sender,
+            arrivals,
+            waits_for_storage,
+            progress,
+            shard,
+            load: queues.load.clone(),
+            handlers: queues.handlers.clone(),
+            turn,
+        }
     }
 }

@@ -1,8 +1,10 @@
 //! State shared by all partitions ([`Shared`]) and within one partition ([`PartitionContext`]).
 
+use super::admission::QueueMemory;
 use super::alarms::Alarms;
 use super::cause::Outage;
 use super::command::{Command, CommandError};
+use super::deadline::Progress;
 use super::handlers::{ActiveHandlers, keeps};
 use super::in_flight::UnderWay;
 use super::queue::{Arrivals, Envelope, WaitsForStorage};
@@ -54,6 +56,8 @@ pub struct Options {
     pub bundle_timeout: Duration,
     /// The maximum number of commands in one partition's queue.
     pub queue_max: usize,
+    /// The maximum size of the commands that the node has admitted and not yet responded to.
+    pub queue_bytes_max: usize,
     /// The maximum number of commands in one batch.
     pub batch_rows_max: usize,
     /// The maximum size of the rows of one batch.
@@ -98,6 +102,7 @@ pub(super) struct Shared {
     /// it is written.
     pub(crate) large: Arc<Semaphore>,
     pub(crate) queued: AtomicUsize,
+    pub(crate) queue_memory: Arc<QueueMemory>,
     /// Notified by writers that wait for a change of rules or for matching code.
     pub(crate) waits_for_rules: Notify,
     /// Moves a command to the queue of transactions, which is created after this.
@@ -190,6 +195,7 @@ pub(super) struct PartitionContext {
     pub(crate) handlers: Arc<ArcSwapOption<ActiveHandlers>>,
     pub(crate) arrivals: Arc<Arrivals>,
     pub(crate) waits_for_storage: Arc<WaitsForStorage>,
+    pub(crate) progress: Progress,
 }
 
 impl PartitionContext {

@@ -144,6 +144,7 @@ pub(super) fn node_with(
     let mut options = Options {
         timeout: Duration::from_secs(2),
         queue_max: 100,
+        queue_bytes_max: 1 << 30,
         batch_rows_max: 16,
         batch_bytes_max: 4000,
         row_bytes_max: 1 << 20,

@@ -14,8 +14,8 @@ use crate::partition::is_active;
 use quokka_core::{EntityId, EntityType};
 use quokka_handler::Handlers;
 use quokka_platform::metrics::node::EXPIRY_HELD;
+use quokka_platform::pacing::Background;
 use quokka_platform::task::BoxFuture;
-use quokka_storage::log::Background;
 use quokka_storage::store::table::IfExists;
 use quokka_storage::store::tasks::expiry;
 use quokka_storage::store::tasks::expiry_holds::{Activation, Hold};
@@ -55,7 +55,8 @@ pub fn scan_for_expiry(
         let partitions = cluster.router().partitions();
         let (log, mut scans) = (partitions.log(), HashMap::<EntityType, Scan>::new());
         loop {
-            let (throttle, mut has_worked) = (log.throttle(Background::ExpiryScan), false);
+            let mut throttle = None;
+            let mut has_worked = false;
             let (all, mut before) = (partitions.handlers(), std::mem::take(&mut scans));
             for (entity_type, handlers) in all.iter().filter(|(_, it)| it.lifetime().expires) {
                 let (catalog, version) = (log.catalog(), handlers.version());
@@ -72,6 +73,9 @@ pub fn scan_for_expiry(
                 });
                 let (stored, pin) = (Stored { store: &*store, log, entity_type }, scan.pin);
                 let is_own = cluster.owns(entity_type.as_str());
+                if is_own && !scan.progress.is_complete {
+                    throttle.get_or_insert_with(|| log.throttle(Background::ExpiryScan));
+                }
                 match pin.scope(scan.step(stored, &**handlers, code, is_own)).await {
                     Ok(()) => has_worked |= is_own && !scan.progress.is_complete,
                     Err(error) => {
@@ -82,7 +86,10 @@ pub fn scan_for_expiry(
             }
             drop(all);
             EXPIRY_HELD.set(scans.values().map(|it| it.progress.held).sum::<u64>() as f64);
-            if has_worked { throttle.pause().await } else { sleep(POLL_INTERVAL).await }
+            match throttle.filter(|_| has_worked) {
+                Some(throttle) => throttle.pause().await,
+                None => sleep(POLL_INTERVAL).await,
+            }
         }
     })
 }

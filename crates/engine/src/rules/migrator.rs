@@ -12,8 +12,8 @@ use quokka_core::{
     SystemCommand,
 };
 use quokka_handler::system_commands;
+use quokka_platform::pacing::{Background, STEP_ITEMS_MIN};
 use quokka_platform::task::BoxFuture;
-use quokka_storage::log::Background;
 use quokka_storage::store::code::rules::{self, Progress, Rules};
 use quokka_storage::store::{ServerPin, Store, StoreError, unique};
 use serde::{Deserialize, Serialize};
@@ -195,21 +195,27 @@ impl Migrator {
     pub fn follow(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut cleared = HashMap::new();
+            let mut windows = HashMap::new();
             loop {
-                let throttle = self.partitions().log().throttle(Background::Migration);
-                let step = ServerPin::now().scope(self.step(&mut cleared));
+                let step = ServerPin::now().scope(self.step(&mut cleared, &mut windows));
                 let has_worked = step.await.unwrap_or_else(|error| {
                     tracing::warn!(%error, "cannot migrate documents; will retry");
                     false
                 });
-                if has_worked { throttle.pause().await } else { sleep(POLL_INTERVAL).await }
+                if !has_worked {
+                    sleep(POLL_INTERVAL).await;
+                }
             }
         })
     }
 
     /// Migrates one page of each unfinished type. For finished types, removes the indexes of
-    /// earlier rules.
-    async fn step(&self, cleared: &mut HashMap<EntityType, Rules>) -> Result<bool, CommandError> {
+    /// earlier rules. `windows` has the number of commands that are sent at once for each type.
+    async fn step(
+        &self,
+        cleared: &mut HashMap<EntityType, Rules>,
+        windows: &mut HashMap<EntityType, usize>,
+    ) -> Result<bool, CommandError> {
         let (store, log) = (&*self.store, self.partitions().log());
         let is_own = |name: &EntityType| self.cluster.owns(name.as_str());
         if !log.catalog().rules.keys().any(is_own) {
@@ -221,7 +227,8 @@ impl Migrator {
                 continue;
             } else if let Some(after) = &rules.progress.reshaped_to {
                 let stored = Stored { store, log, entity_type: &entity_type };
-                self.migrate_page(stored, &rules, after).await?;
+                let window = windows.entry(entity_type.clone()).or_insert(STEP_ITEMS_MIN);
+                self.migrate_page(stored, &rules, after, window).await?;
                 has_worked = true;
             } else if cleared.get(&entity_type) != Some(&rules) {
                 for index in unique::indexes(store, &entity_type).await? {
@@ -242,14 +249,25 @@ impl Migrator {
         stored: Stored<'_>,
         rules: &Rules,
         after: &str,
+        window: &mut usize,
     ) -> Result<(), CommandError> {
         let (Stored { store, log, entity_type }, shape) = (stored, rules.shape);
         let read_start = log.read_start();
         let ids = stored.scan(after).ids(store, PAGE).await?;
         let Progress { looked_at: mut documents, mut misfits, .. } = rules.progress;
-        for ids in ids.chunks(self.partitions().spare_places()) {
-            let (all, unfit) = self.migrate(entity_type, shape, ids).await?;
-            (documents, misfits) = (documents + all, misfits + unfit);
+        let mut left = &ids[..];
+        while !left.is_empty() {
+            let throttle = log.throttle(Background::Migration);
+            let size = self.partitions().spare_places().min(*window);
+            // Even parts, because the rest of a page would be a small batch.
+            let count = left.len().div_ceil(left.len().div_ceil(size));
+            *window = size.div_ceil(2);
+            let (all, unfit) = self.migrate(entity_type, shape, &left[..count]).await?;
+            documents += all;
+            misfits += unfit;
+            left = &left[count..];
+            *window = throttle.next_size(size, count);
+            throttle.pause().await;
         }
         if log.read_start() != read_start {
             return Ok(());

@@ -13,6 +13,7 @@ use quokka_core::ShardId;
 use quokka_core::tasks::TaskKey;
 use quokka_platform::clock::now_micros;
 use quokka_platform::metrics::node::record_clock_offset;
+use quokka_platform::pacing::{STEP_ITEMS_MIN, Throttle};
 use quokka_storage::store::tasks::{self, Due, Row, TIMERS};
 use quokka_storage::store::{ServerPin, StoreError};
 use std::collections::HashMap;
@@ -44,6 +45,11 @@ pub(super) trait Work: Send + Sync {
         concurrency
     }
 
+    /// Begins a step of background work, if a backlog of these tasks is paced.
+    fn throttle(&self) -> Option<Throttle> {
+        None
+    }
+
     /// Removes the time-sorted tasks that must wait until an earlier one has ended.
     fn hold_back(&self, _rows: &mut Vec<Row>) {}
 
@@ -73,6 +79,8 @@ pub(super) struct TaskPoller {
     in_flight: HashMap<TaskKey, Id>,
     /// Whether an attempt could not be recorded, so that its task is still due.
     has_failed: bool,
+    /// The concurrency that the pace allowed at the end of the last round of a backlog.
+    paced: Option<usize>,
 }
 
 /// Counts an attempt as ended when dropped.
@@ -98,6 +106,7 @@ impl TaskPoller {
             running: JoinSet::new(),
             in_flight: HashMap::new(),
             has_failed: false,
+            paced: None,
         }
     }
 
@@ -213,7 +222,7 @@ impl TaskPoller {
         wanted: Due<'_>,
         since: i64,
     ) -> Result<(Duration, bool), StoreError> {
-        let concurrency = work.concurrency().await?;
+        let concurrency = work.concurrency().await?.min(self.paced.unwrap_or(usize::MAX));
         // Tasks in flight are read again, so a query pays off only with enough free slots.
         let free = concurrency.saturating_sub(self.in_flight.len());
         if free == 0 || free < concurrency / 4 {
@@ -222,12 +231,15 @@ impl TaskPoller {
         let (store, limit) = (self.tasks.store(), work.read_at_once(concurrency));
         let (mut rows, read_at) = (tasks::due(store, wanted, since, limit).await?, Instant::now());
         let are_any = !rows.is_empty();
+        // Tasks that are on time are not background work.
+        let throttle = (rows.len() == limit).then(|| work.throttle()).flatten();
         work.hold_back(&mut rows);
         rows.retain(|row| !self.in_flight.contains_key(&row.task));
         rows.truncate(limit - self.in_flight.len());
         if rows.len() > concurrency {
             work.group(&mut rows);
         }
+        let mut started = 0;
         for row in rows {
             if self.in_flight.len() >= concurrency {
                 let ended = timeout_at(read_at + POLL_INTERVAL, self.running.join_next_with_id());
@@ -242,6 +254,12 @@ impl TaskPoller {
                 trying.await
             }));
             self.in_flight.insert(task, running.id());
+            started += 1;
+        }
+        self.paced =
+            throttle.as_ref().map(|it| it.next_size(concurrency, started).max(STEP_ITEMS_MIN));
+        if let Some(throttle) = throttle {
+            throttle.pause().await;
         }
         Ok((Duration::ZERO, are_any))
     }

@@ -9,12 +9,11 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quokka_core::EntityKey;
 use quokka_core::tasks::{Cause, OutsideCall, Timer, Wanted};
+use quokka_platform::pacing::{Background, Throttle};
 use quokka_storage::store::StoreError;
 use quokka_storage::store::tasks::Row;
 use std::collections::HashMap;
 
-/// While clients are sending commands, the concurrency limit of timers is divided by this.
-const CLIENT_LOAD_DIVISOR: usize = 4;
 /// The maximum number of tasks that one poll reads.
 const READ_MAX: usize = 1000;
 
@@ -33,8 +32,11 @@ impl Timers {
 #[async_trait]
 impl Work for Timers {
     async fn concurrency(&self) -> Result<usize, StoreError> {
-        let share = if self.0.alarms().has_clients() { CLIENT_LOAD_DIVISOR } else { 1 };
-        Ok(self.0.0.options.running_max.div_ceil(share).min(self.0.partitions().spare_places()))
+        Ok(self.0.0.options.running_max.min(self.0.partitions().spare_places()))
+    }
+
+    fn throttle(&self) -> Option<Throttle> {
+        Some(self.0.partitions().log().throttle(Background::Timers))
     }
 
     fn read_at_once(&self, concurrency: usize) -> usize {

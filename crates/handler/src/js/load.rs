@@ -6,6 +6,7 @@ use super::options::Options;
 use super::process::pool::{Pool, Start, StartError, Worker};
 use super::process::protocol::{self, End, Load, Manifest, Message, Problem, Report, Settings};
 use super::{documents, engine};
+use crate::cost::Cost;
 use crate::{Description, HandlerSet, Handlers, HandlersUnavailable, Ran, Source, uses_graph};
 use async_trait::async_trait;
 use quokka_core::{CollectTree, CommandName, EntityId, EntityType, HandlerVersion, Work};
@@ -13,6 +14,7 @@ use quokka_platform::task::{self, BoxFuture};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tracing::warn;
 
 /// Why a directory of modules cannot be loaded.
@@ -254,7 +256,8 @@ fn describe(
             is_retired: false,
         };
         let in_server = manifest.built_in.in_server;
-        let handlers = JsHandlers { description, in_server, index, pool: pool.clone() };
+        let cost = pool.cost_of(index);
+        let handlers = JsHandlers { description, in_server, cost, index, pool: pool.clone() };
         set.insert(entity_type.clone(), Arc::new(handlers));
     }
     set
@@ -279,6 +282,7 @@ pub(crate) struct JsHandlers {
     description: Description,
     /// The commands that the server can run without a process.
     in_server: documents::Commands,
+    cost: Arc<Cost>,
     pub(crate) index: usize,
     pub(crate) pool: Arc<Pool>,
 }
@@ -293,10 +297,16 @@ impl Handlers for JsHandlers {
         self.pool.slots.is_suspect(self.index, entity_id, command)
     }
 
+    fn time_per_command(&self) -> Duration {
+        self.cost.per_command()
+    }
+
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
-        match documents::run(&self.description, &self.in_server, &work) {
-            Some(ran) => Ok(ran),
-            None => self.pool.run(self.index, work).await,
-        }
+        let began = Instant::now();
+        let Some(ran) = documents::run(&self.description, &self.in_server, &work) else {
+            return self.pool.run(self.index, work).await;
+        };
+        self.cost.note(began.elapsed(), &ran.outcomes);
+        Ok(ran)
     }
 }

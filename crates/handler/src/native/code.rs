@@ -6,6 +6,7 @@ use super::merge;
 use super::tasks::exact;
 use super::{Context, Handle};
 use crate::contract::NEEDS_TRANSACTION;
+use crate::cost::Cost;
 use crate::random::RandomKey;
 use crate::schema::{Schema, check, check_request, is_from_handler};
 use crate::schema_errors::HIDDEN_KEY;
@@ -25,6 +26,8 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 pub(super) type Run = Box<dyn Fn(&Context<'_>) -> Result<Decision, Failure> + Send + Sync>;
 
@@ -265,6 +268,7 @@ impl Execute for Session<'_> {
 pub(crate) struct NativeHandlers {
     pub(crate) description: Description,
     pub(crate) code: Arc<Code>,
+    pub(crate) cost: Cost,
 }
 
 #[async_trait]
@@ -273,11 +277,18 @@ impl Handlers for NativeHandlers {
         &self.description
     }
 
+    fn time_per_command(&self) -> Duration {
+        self.cost.per_command()
+    }
+
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
         let code = self.code.clone();
+        let began = Instant::now();
         let running = task::run_blocking(move || {
             cpu::scope(|| Ran::whole(work, &mut Session { code: &code, transaction: None }))
         });
-        running.await.map_err(|error| HandlersUnavailable(error.to_string()))
+        let ran = running.await.map_err(|error| HandlersUnavailable(error.to_string()))?;
+        self.cost.note(began.elapsed(), &ran.outcomes);
+        Ok(ran)
     }
 }

@@ -113,6 +113,7 @@ async fn run(entity: Entity, state: Option<&str>, commands: &[(&str, &str)]) -> 
         row_bytes_max: 1 << 20,
         after_refusal: quokka_core::AfterRefusal::GoOn,
         ended: None,
+        time_max: None,
     };
     let outcomes = handlers.run(work).await.unwrap().outcomes;
     let show = |outcome| match outcome {

@@ -9,7 +9,7 @@ use super::files::check_stage;
 use super::prune::ENTITIES_MAX;
 use super::removal::{Followers, Removal};
 use quokka_core::{EntityId, EntityKey, EntityType, Partition, Version};
-use quokka_storage::log::Background;
+use quokka_platform::pacing::Background;
 use quokka_storage::log::archive::list::{Changes, File, Stage};
 use quokka_storage::store::summaries::{self, Holds, Summary};
 use quokka_storage::store::{StoreError, restore, scan};

@@ -6,7 +6,7 @@
 use super::archiver::{Archiver, Scope, Stopped};
 use super::files::new_name;
 use super::write::{BYTES_MAX, EVENTS_MAX};
-use quokka_storage::log::Background;
+use quokka_platform::pacing::Background;
 use quokka_storage::log::archive::list::{Changes, File, Stage};
 use quokka_storage::store::erased_callers::Callers;
 use std::collections::HashSet;

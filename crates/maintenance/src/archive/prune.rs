@@ -4,7 +4,7 @@ use super::archiver::{Archiver, Stopped};
 use super::clear::{self, Versions};
 use super::files::check_stage;
 use quokka_core::{EntityId, Version};
-use quokka_storage::log::Background;
+use quokka_platform::pacing::Background;
 use quokka_storage::log::archive::list::{Changes, File, Stage};
 use quokka_storage::store::{StoreError, summaries};
 use std::collections::HashSet;

@@ -124,6 +124,7 @@ impl Node {
             bundle_timeout: TIMEOUT,
             retry_for: TIMEOUT,
             queue_max: 10,
+            queue_bytes_max: 1 << 30,
             batch_rows_max: 10,
             batch_bytes_max: 1 << 20,
             row_bytes_max: 1 << 20,

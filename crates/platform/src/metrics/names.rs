@@ -25,6 +25,16 @@ names! {
     counter TRANSACTION_DISCARDED_TOTAL = "quokka_transaction_discarded_total",
         "Runs of transactions whose result was discarded, by reason.";
     gauge QUEUE_DEPTH = "quokka_queue_depth", "Commands waiting in all queues.";
+    counter COMMANDS_SHED = "quokka_commands_shed_total",
+        "Commands and bundles of clients that were refused under overload, by type and reason.";
+    gauge BACKGROUND_SHARE = "quokka_background_share",
+        "The share of the time in which background work may run.";
+    gauge BACKGROUND_STEP = "quokka_background_step_seconds",
+        "How long one step of background work may take.";
+    gauge BACKGROUND_LIMITED = "quokka_background_limited",
+        "1 while the latency or the throughput of clients lowers that share, by reason.";
+    counter BACKGROUND_PAUSED = "quokka_background_paused_seconds_total",
+        "Time that background work has paused for clients, by kind of work.";
     gauge OLDEST_APPEND = "quokka_oldest_append_seconds",
         "Age of the oldest append in flight. It grows while another session locks its rows.";
     gauge FEED_FOLLOWERS = "quokka_feed_followers",

@@ -38,6 +38,11 @@ pub const QUEUE_LONGEST: NodeGauge =
     NodeGauge("quokka_queue_depth_longest", "Commands waiting in the fullest queue.");
 /// `commands.queue_max`
 pub const QUEUE_MAX: NodeGauge = NodeGauge("quokka_queue_max", "Limit on commands in one queue.");
+/// How close the node is to the size limit of its queues.
+pub const QUEUE_BYTES: NodeGauge =
+    NodeGauge("quokka_queue_bytes", "Size of the commands that are waiting or running.");
+/// `commands.queue_bytes_max`
+pub const QUEUE_BYTES_MAX: NodeGauge = NodeGauge("quokka_queue_max_bytes", "Limit on that size.");
 /// `limits.connections_max`, or less if the limit on open files requires it.
 pub const CONNECTIONS_MAX: NodeGauge =
     NodeGauge("quokka_http_connections_max", "Limit on open HTTP connections.");
@@ -67,6 +72,8 @@ pub(super) fn describe() {
         EXPIRY_HELD,
         QUEUE_LONGEST,
         QUEUE_MAX,
+        QUEUE_BYTES,
+        QUEUE_BYTES_MAX,
         CONNECTIONS_MAX,
         FOLLOWERS_MAX,
         ARCHIVE_FILTERS,

@@ -78,10 +78,10 @@ pub(super) async fn ask_others<R: DeserializeOwned>(
     join_all(app.cluster.others().into_iter().map(ask)).await
 }
 
-/// `POST /v1/cluster/clients`: whether jobs should yield to the clients of this node.
-pub(crate) async fn report_clients(context: Context<'_>, body: impl RequestBody) -> HttpResult {
-    read_node_request::<()>(context, body).await?;
-    json::respond(&context.app.partitions.alarms().has_clients())
+/// `POST /v1/cluster/impact`: how another node's background work affects the clients of this one.
+pub(crate) async fn report_impact(context: Context<'_>, body: impl RequestBody) -> HttpResult {
+    let activity = read_node_request(context, body).await?;
+    json::respond(&context.app.partitions.log().pacer().assess(&activity))
 }
 
 /// `POST /v1/cluster/heartbeat`: receives a heartbeat, or returns this process's identity.

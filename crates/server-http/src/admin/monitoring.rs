@@ -164,6 +164,7 @@ pub(super) async fn render_metrics(shared: &Shared) -> String {
     app.health.measure().await;
     metrics::node::measure_process();
     metrics::node::QUEUE_LONGEST.set(app.partitions.longest_queue() as f64);
+    metrics::node::QUEUE_BYTES.set(app.partitions.queue_bytes() as f64);
     metrics::queue_depth().set(app.partitions.queue_depth() as f64);
     metrics::oldest_append().set(app.partitions.oldest_append().as_secs_f64());
     let mut text = metrics::render(&app.metrics);

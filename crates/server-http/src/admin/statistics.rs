@@ -13,8 +13,11 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The metrics that are shown for each node.
-const GAUGES: [&str; 8] = [
+const GAUGES: [&str; 11] = [
     "quokka_queue_depth",
+    "quokka_background_share",
+    "quokka_background_limited{reason=\"latency\"}",
+    "quokka_background_limited{reason=\"throughput\"}",
     "quokka_storage_connections",
     "quokka_storage_connections_max",
     "quokka_http_connections",
@@ -23,6 +26,8 @@ const GAUGES: [&str; 8] = [
     "quokka_feed_followers_max",
     "process_resident_memory_bytes",
 ];
+/// This one is shown for each node too, as the sum over all types and reasons.
+const SHED: &str = "quokka_commands_shed_total";
 
 /// Counters that can be added up across nodes. The key is an outcome, the bound of a latency
 /// bucket, or else the name of the metric.
@@ -52,6 +57,9 @@ impl Report {
             self.gauges.insert(series.into(), value);
         }
         let (name, labels) = series.strip_suffix('}').filter(|_| value > 0.0)?.split_once('{')?;
+        if name == SHED {
+            *self.gauges.entry(SHED.into()).or_default() += value;
+        }
         let label = |wanted| {
             let mut pairs = labels.split(',').filter_map(|pair| pair.split_once('='));
             pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value.trim_matches('"'))

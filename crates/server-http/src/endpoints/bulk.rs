@@ -3,9 +3,9 @@
 //!
 //! One task runs three loops. The [`Reader`] submits the lines of the body one by one, which keeps
 //! the commands of an entity in order. The [`Writer`] renders their outcomes in the same order. The
-//! [`outbox`] sends the text to the client. At most [`WINDOW`] commands, of [`WINDOW_BYTES`] in
-//! total, are in flight; beyond that, reading stops and TCP or HTTP/2 flow control slows the
-//! client. Results that are ready together are sent as one chunk. Output is flushed whenever the
+//! [`outbox`] sends the text to the client. The [`Window`] limits the commands in flight;
+//! beyond that, reading stops and TCP or HTTP/2 flow control slows the client.
+//! Results that are ready together are sent as one chunk. Output is flushed whenever the
 //! next result is not ready, so a client may wait for a result before it sends more.
 //!
 //! Many HTTP clients send the whole body before they read anything, so backpressure would deadlock
@@ -22,10 +22,11 @@ mod idle;
 mod lines;
 mod order;
 pub(crate) mod outbox;
+mod window;
 
 use super::commands;
 use crate::context::Context;
-use crate::policy::{BulkThrottle, ClientAddress, SingleCommands, Types};
+use crate::policy::{ClientAddress, Types};
 use crate::protocol::{
     Code, Gone, HttpResult, Media, Problem, RequestBody, command_response, request, streamed,
 };
@@ -46,18 +47,14 @@ use quokka_platform::access::Reason;
 use quokka_platform::task;
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc::error::TryRecvError;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use window::{Share, Window};
 
-/// The maximum number of commands in flight per request.
-const WINDOW: usize = 4096;
-/// The maximum total size of the lines in flight. A single line may be longer.
-const WINDOW_BYTES: usize = 16 * 1024 * 1024;
 /// Results are flushed at this size, even if more are ready.
 const CHUNK_BYTES: usize = 32 * 1024;
 /// The maximum number of chunks queued for the client.
@@ -91,11 +88,7 @@ pub(crate) async fn run(context: Context<'_>, body: impl RequestBody) -> HttpRes
         let (slots, waiting) = mpsc::unbounded_channel();
         let (texts, made) = mpsc::channel(1);
         let (activity, is_full) = (LastActivity::now(), CancellationToken::new());
-        let window = Window {
-            permits: Arc::new(Semaphore::new(WINDOW)),
-            bytes: Arc::new(Semaphore::new(WINDOW_BYTES)),
-            throttle: BulkThrottle::new(app.options.bulk_window),
-        };
+        let window = Window::new(app.partitions.log());
         let budget = body.size_hint().exact().is_some().then(|| shared.disk_budget.clone());
         let outbox = Outbox {
             chunks,
@@ -104,7 +97,7 @@ pub(crate) async fn run(context: Context<'_>, body: impl RequestBody) -> HttpRes
             budget,
             is_full: &is_full,
         };
-        let reader = Reader {
+        let mut reader = Reader {
             context,
             client_address: ClientAddress::of(&head),
             sender: app.sender(&head, request_id.trace()),
@@ -119,9 +112,10 @@ pub(crate) async fn run(context: Context<'_>, body: impl RequestBody) -> HttpRes
         };
         let writer = Writer { context, texts, buffer: String::new() };
         let read = async {
-            reader.run(body).await;
+            reader.read(body).await;
             is_full.cancel();
             let _ = body_read.send(());
+            reader.finish().await;
         };
         let _ = tokio::join!(read, writer.run(waiting), outbox.run(made));
     });
@@ -161,37 +155,6 @@ struct Waiting {
     command_id: CommandId,
 }
 
-/// Limits the lines in flight to [`WINDOW`] lines and [`WINDOW_BYTES`] bytes.
-struct Window {
-    permits: Arc<Semaphore>,
-    bytes: Arc<Semaphore>,
-    throttle: BulkThrottle,
-}
-
-struct Share {
-    _permit: OwnedSemaphorePermit,
-    _bytes: OwnedSemaphorePermit,
-    _throttle: Option<OwnedSemaphorePermit>,
-}
-
-impl Window {
-    /// Waits for capacity for a line of this size.
-    async fn share(&self, bytes: usize, singles: &SingleCommands) -> Result<Share, Gone> {
-        let bytes = u32::try_from(bytes.min(WINDOW_BYTES)).map_err(|_| Gone)?;
-        // Neither semaphore is ever closed. The wait ends when earlier lines complete, or when the
-        // whole task is dropped.
-        let _permit = self.permits.clone().acquire_owned().await.map_err(|_| Gone)?;
-        let _bytes = self.bytes.clone().acquire_many_owned(bytes).await.map_err(|_| Gone)?;
-        let _throttle = self.throttle.acquire(singles).await;
-        Ok(Share { _permit, _bytes, _throttle })
-    }
-
-    /// Waits until only the line that holds the newest share is in flight.
-    async fn drain(&self) {
-        let _ = self.permits.acquire_many(WINDOW as u32 - 1).await;
-    }
-}
-
 /// Why reading the body stops.
 enum Halt {
     /// The client disconnected or timed out.
@@ -215,7 +178,7 @@ struct Reader<'a> {
     /// Used instead of `sender` for lines that get no spans.
     untraced: RequestSender<'a>,
     slots: mpsc::UnboundedSender<Slot>,
-    window: Window,
+    window: Window<'a>,
     order: Order,
     /// When a line last made the node confirm the active release.
     missed_at: Option<Instant>,
@@ -227,8 +190,13 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    /// The response ends only after this.
+    async fn finish(self) {
+        self.window.finish().await;
+    }
+
     /// Ends at the end of the body, on the idle timeout, on disconnect, or on shutdown.
-    async fn run(mut self, mut body: impl RequestBody) {
+    async fn read(&mut self, mut body: impl RequestBody) {
         let mut lines = Lines::new(self.context.app.options.bulk_line_max);
         loop {
             let next = self.next(&mut body).await;
@@ -264,7 +232,7 @@ impl Reader<'_> {
     }
 
     /// Waits for more of the body.
-    async fn next(&self, body: &mut impl RequestBody) -> Next {
+    async fn next(&mut self, body: &mut impl RequestBody) -> Next {
         let Context { app, shared, request_id, .. } = self.context;
         let wait = async {
             while let Some(frame) = body.frame().await {
@@ -288,6 +256,7 @@ impl Reader<'_> {
         tokio::select! {
             biased;
             next = wait => next,
+            () = self.window.idle() => unreachable!("an idle window never returns"),
             () = shared.stop_reading.cancelled() => Next::Early(Problem::shutting_down()),
             () = self.activity.silence(app.options.idle_timeout) => {
                 let detail = "timed out waiting for the body; this line and later lines were \
@@ -304,7 +273,7 @@ impl Reader<'_> {
         let share = tokio::select! {
             biased;
             () = self.is_full.cancelled() => return Err(Halt::Full),
-            share = self.window.share(bytes, &shared.singles) => share.map_err(|Gone| Halt::Gone)?,
+            share = self.window.share(bytes) => share.map_err(|Gone| Halt::Gone)?,
         };
         tokio::select! {
             () = shared.rates.pace(access, self.client_address) => {}
@@ -315,6 +284,9 @@ impl Reader<'_> {
         let outcome = match self.prepare(line).await {
             Ok((entity_type, command)) => {
                 let is_transaction = app.partitions.is_transaction(&entity_type, &command.name);
+                if is_transaction {
+                    self.window.note_transaction();
+                }
                 if self.order.must_wait(&entity_type, &command.entity_id, is_transaction) {
                     self.is_full
                         .run_until_cancelled(self.window.drain())
@@ -335,7 +307,7 @@ impl Reader<'_> {
 
     /// Reports that this line and all later lines were not run. Then discards the rest of the body,
     /// so that the client starts reading its results.
-    async fn refuse_the_rest(self, number: u64, mut body: impl RequestBody) {
+    async fn refuse_the_rest(&mut self, number: u64, mut body: impl RequestBody) {
         tracing::debug!(
             line = number,
             request_id = self.context.request_id.as_str(),

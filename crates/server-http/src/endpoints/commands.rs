@@ -112,7 +112,6 @@ pub(crate) async fn run(
         app.hide_if_of_hook(&entity_type, &mut command.name);
     }
     command.caller = access.caller().cloned();
-    shared.singles.note();
     command.request = read_request(context, target.command, body).await?;
     let (entity_id, command_id) = (command.entity_id.clone(), command.command_id.clone());
     let turn = parts.extensions.get::<CommandTurn>();

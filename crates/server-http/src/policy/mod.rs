@@ -3,14 +3,12 @@
 //! Permissions themselves are defined in `quokka_platform::access`.
 
 mod authorization;
-mod bulk_throttle;
 mod cross_origin;
 mod listen_address;
 mod rate_limit;
 mod visible_types;
 
 pub(super) use authorization::{ClientCertificate, Needs, authorize};
-pub(super) use bulk_throttle::{BulkThrottle, SingleCommands};
 pub(super) use listen_address::{Audience, ListenAddress};
 pub(super) use rate_limit::{ClientAddress, Rates};
 pub(super) use visible_types::LongIds;

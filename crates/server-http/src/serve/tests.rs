@@ -72,6 +72,7 @@ pub(crate) async fn start_for(auth: &Auth) -> Server {
     let options = partition::Options {
         timeout: 10 * second,
         queue_max: 10_000,
+        queue_bytes_max: 1 << 30,
         batch_rows_max: 100,
         batch_bytes_max: 1 << 20,
         row_bytes_max: 1 << 20,
@@ -94,7 +95,6 @@ pub(crate) async fn start_for(auth: &Auth) -> Server {
         bulk_spill_max: 1 << 20,
         csv_spill_max: 1 << 20,
         csv_snapshots_max: 4,
-        bulk_window: 64,
         unread_max: 1 << 30,
         bundle_max: 1000,
         header_timeout: 60 * second,

@@ -10,7 +10,7 @@ use super::reload::{Reload, Reloaded};
 use super::spaced_reads::SpacedReads;
 use super::subscriptions::Subscriptions;
 use crate::options::Options;
-use crate::policy::{Rates, SingleCommands, Types};
+use crate::policy::{Rates, Types};
 use crate::protocol::{Problem, RequestBody, read_body};
 use bytes::Bytes;
 use hyper::header::HeaderValue;
@@ -130,7 +130,6 @@ pub(crate) struct Shared {
     pub(crate) requests: RequestMetrics,
     pub(crate) disk_budget: Arc<DiskBudget>,
     /// Whether clients are sending single commands.
-    pub(crate) singles: SingleCommands,
     pub(crate) rates: Arc<Rates>,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) quotas: Arc<Quotas>,
@@ -173,7 +172,6 @@ impl Shared {
             node,
             requests,
             disk_budget: Arc::new(DiskBudget::new(options.bulk_spill_max)),
-            singles: SingleCommands::default(),
             rates: Arc::new(Rates::new(options.caller_rate)),
             subscriptions: Subscriptions::default(),
             quotas: Quotas::new(options.unread_max),

@@ -97,6 +97,7 @@ pub(super) fn partition_options(config: &Config, store: &dyn Store) -> partition
         timeout: config.commands.timeout,
         bundle_timeout: config.commands.bundle_timeout,
         queue_max: config.commands.queue_max,
+        queue_bytes_max: config.commands.queue_bytes_max.as_usize(),
         batch_rows_max: config.commands.batch_rows_max,
         batch_bytes_max,
         row_bytes_max,
@@ -125,7 +126,6 @@ pub(super) fn http_options(config: &Config, certificates: &Certificates) -> http
         body_max: limits.body_max.as_usize(),
         bulk_line_max: limits.body_max.as_usize(),
         bulk_spill_max: limits.bulk_spill_max.bytes(),
-        bulk_window: limits.bulk_window,
         csv_spill_max: limits.csv_spill_max.bytes(),
         // Snapshots get half of the pool, and downloads half of that.
         csv_snapshots_max: (config.storage.pool / 4).max(1),

@@ -283,6 +283,10 @@ async fn run(config: Config, startup: Startup) -> Result<(), ServeError> {
         Component::Upkeep.spawn(tasks.clone(), Tasks::keep_gauges),
         Component::Upkeep
             .spawn(serving.clone(), |it| async move { it.check_tasks_at_startup().await }),
+        Component::Upkeep.spawn(
+            (cluster.clone(), config.background.added_latency),
+            |(it, allowance)| async move { it.pace_background(allowance).await },
+        ),
         Component::Upkeep.spawn((), |()| metrics::timeline::record()),
         Component::Upkeep
             .spawn(partitions.clone(), |it| async move { it.failures().follow(it.log()).await }),
@@ -424,6 +428,7 @@ fn install_metrics(config: &Config) -> Result<PrometheusHandle, ServeError> {
     let Program { version, commit, schema } = Program::this();
     metrics::node::build(version, commit, schema);
     metrics::node::QUEUE_MAX.set(config.commands.queue_max as f64);
+    metrics::node::QUEUE_BYTES_MAX.set(config.commands.queue_bytes_max.as_usize() as f64);
     metrics::node::FOLLOWERS_MAX.set(config.feed.followers_max as f64);
     Ok(handle)
 }

@@ -6,11 +6,11 @@ use super::prefix::PrefixReader;
 use super::published::Published;
 use super::rollback_state::Memory;
 use super::rows::Rows;
-use super::throttle::{Background, Clients, Throttle};
 use crate::store::code::rules::Rules;
 use crate::store::{EventStore, StoreError};
 use quokka_core::{CommandId, EntityId, EntityKey, EntityType, Partition, ShardCount};
 use quokka_platform::opaque::Opaque;
+use quokka_platform::pacing::{Background, Pacer, Throttle};
 use std::sync::Arc;
 
 /// The maximum number of attempts of a read while connections to the database keep being lost.
@@ -25,7 +25,7 @@ pub struct Log(pub(super) Arc<Opaque<Inner>>);
 pub(super) struct Inner {
     rows: Rows,
     published: Published,
-    clients: Arc<Clients>,
+    pacer: Arc<Pacer>,
     pub(crate) memory: Memory,
     pub(crate) prefixes: PrefixReader,
 }
@@ -55,7 +55,7 @@ impl Log {
         Log(Arc::new(Opaque::new(Inner {
             rows: Rows::new(store, archive),
             published: Published::default(),
-            clients: Arc::default(),
+            pacer: Arc::default(),
             memory,
             prefixes: PrefixReader::default(),
         })))
@@ -97,14 +97,14 @@ impl Log {
         }
     }
 
-    /// The activity of clients on this node.
-    pub fn clients(&self) -> &Arc<Clients> {
-        &self.0.clients
+    /// The pacing of this node's background work.
+    pub fn pacer(&self) -> &Pacer {
+        &self.0.pacer
     }
 
     /// Begins a step of background work.
-    pub fn throttle(&self, work: Background) -> Throttle<'_> {
-        self.0.clients.throttle(work)
+    pub fn throttle(&self, work: Background) -> Throttle {
+        self.0.pacer.throttle(work)
     }
 
     /// The number of shards.

@@ -17,7 +17,7 @@
 //! [`Published`] announces this node's own commits. A [`Replica`] may serve followers that are
 //! behind, and callers that accept stale reads ([`Source`]).
 //!
-//! Background work reads with a [`DocumentScan`], and yields to clients with a [`Throttle`].
+//! Background work reads with a [`DocumentScan`], and yields to clients through [`Log::throttle`].
 
 pub mod archive;
 mod bundles;
@@ -41,7 +41,6 @@ mod rows;
 mod sequence;
 mod states;
 mod tail;
-mod throttle;
 mod validation;
 
 pub use bundles::BundleMember;
@@ -55,5 +54,4 @@ pub use reading::{History, Newest, Order, VersionLookup, When};
 pub use replica::{Replica, ReplicaError, Source, open_replica, refuse_vitess};
 pub use sequence::Sequence;
 pub use tail::{EventRange, Interest, LogCut, RangeEntries, Tail, TailOptions};
-pub use throttle::{Background, ClientAppend, Clients};
 pub use validation::{Claim, Validated, Validator};

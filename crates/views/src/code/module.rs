@@ -480,6 +480,7 @@ async fn run(
         row_bytes_max: BYTES_MAX,
         after_refusal: AfterRefusal::GoOn,
         ended: None,
+        time_max: None,
         shape: 0,
     };
     Ok(match handlers.run(work).await?.outcomes.pop() {

@@ -20,9 +20,9 @@ use crate::views::{LiveView, Views};
 use quokka_core::{EntityType, Partition};
 use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::ViewMetrics;
+use quokka_platform::pacing::Background;
 use quokka_platform::supervisor::{Component, Supervisor};
 use quokka_platform::task;
-use quokka_storage::log::Background;
 use quokka_storage::store::ServerPin;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -400,14 +400,20 @@ impl Builder {
         }
         let turn = if events > 0 { self.views.0.turns.take(&self.awaited).await } else { None };
         // Waiting for a turn is no work, so it must not lengthen the pause.
-        let throttle = self.views.0.parts.partitions.log().throttle(Background::ViewBuild);
+        let is_building = events > NEAR && *self.status.borrow() == GenerationStatus::Building;
+        let log = self.views.0.parts.partitions.log();
+        let throttle =
+            (is_building || updater.is_seeding()).then(|| log.throttle(Background::ViewBuild));
         let began = Instant::now();
         let count = updater.step().await?;
         drop(turn);
         if events > 0 {
             pace.note(began, count);
         }
-        if updater.is_seeding() {
+        // A build pauses only while it is much faster than the log grows, or it would never end.
+        let gained = events.saturating_sub(updater.lag().0);
+        let may_pause = updater.is_seeding() || gained > count as u64 * 3 / 4;
+        if let Some(throttle) = throttle.filter(|_| may_pause) {
             throttle.pause().await;
         }
         Ok(count)

@@ -22,7 +22,7 @@ use crate::updating::error::Stopped;
 use crate::updating::remove_source::sources_of;
 use crate::views::Views;
 use quokka_core::{EntityId, EntityType};
-use quokka_storage::log::Background;
+use quokka_platform::pacing::Background;
 use quokka_storage::store::migrations::Migration;
 use std::collections::{HashMap, HashSet};
 

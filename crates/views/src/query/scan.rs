@@ -36,7 +36,7 @@ use crate::sink::{Fetch, Sink, SinkError};
 use condition::{Candidate, Condition, WORK_MAX};
 use plan::Source;
 use quokka_engine::partition::Partitions;
-use quokka_storage::log::Background;
+use quokka_platform::pacing::Background;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::task::yield_now;

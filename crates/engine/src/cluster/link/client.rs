@@ -14,6 +14,7 @@ use super::handle::SessionHandle;
 use super::session::{Ended, LinkSession};
 use super::{LinkContext, MEDIA_TYPE, PATH};
 use crate::cluster::peer::PeerError;
+use crate::partition::Progress;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -166,11 +167,13 @@ impl Reconnector {
         let drained = CancellationToken::new();
         // A guard, so that a panic releases the commands that wait for the session's end too.
         let _drained = drained.clone().drop_guard();
-        self.state.store(Arc::new(State::Open(SessionHandle { requests: sender, drained })));
+        let progress = Progress::default();
+        let handle = SessionHandle { requests: sender, drained, progress: progress.clone() };
+        self.state.store(Arc::new(State::Open(handle)));
         first.cancel();
         let owner = &self.owner.id;
         let mut session =
-            LinkSession::new(owner, &self.context, requests, out, response.into_body());
+            LinkSession::new(owner, &self.context, requests, out, response.into_body(), progress);
         let ended = session.run(&self.stop).await;
         session.drain().await;
         self.state.store(Arc::new(State::Down));

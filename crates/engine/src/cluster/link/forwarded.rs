@@ -5,7 +5,7 @@ use super::LinkContext;
 use super::bundle::ForwardedBundle;
 use super::outcome::{Handled, WasSent, certain_result};
 use super::wire::{CommandRequest, ToOwner, write};
-use crate::partition::{HeldUntilResponse, LookupResult, Sampled};
+use crate::partition::{Deadline, HeldUntilResponse, LookupResult, Sampled};
 use bytes::BytesMut;
 use quokka_core::{CommandId, EntityKey, ShardCount, ShardId};
 use quokka_platform::metrics::Fallback;
@@ -23,7 +23,7 @@ pub(super) const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 pub(super) enum Forwarded {
     Command {
         request: Box<CommandRequest>,
-        deadline: Instant,
+        deadline: Deadline,
         reply: oneshot::Sender<Handled>,
         kept: HeldUntilResponse,
     },
@@ -49,7 +49,8 @@ impl Forwarded {
     /// The deadline for the owner's response.
     pub(super) fn deadline(&self) -> Instant {
         match self {
-            Forwarded::Command { deadline, .. } | Forwarded::LookUp { deadline, .. } => *deadline,
+            Forwarded::Command { deadline, .. } => deadline.at(),
+            Forwarded::LookUp { deadline, .. } => *deadline,
             Forwarded::Bundle(bundle) => bundle.owner_deadline(),
         }
     }
@@ -107,7 +108,7 @@ impl Forwarded {
                 let sampled = Sampled::here(trace_id.as_deref());
                 // The owner may have recorded an attempt.
                 command.is_fresh_id &= was_sent == WasSent::No;
-                let timeout = deadline.saturating_duration_since(Instant::now());
+                let timeout = deadline.at().saturating_duration_since(Instant::now());
                 let precondition = command.precondition;
                 let handled = move |result| Handled {
                     result: match was_sent {

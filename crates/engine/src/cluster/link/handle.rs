@@ -5,8 +5,8 @@ use super::forwarded::{Forwarded, RESPONSE_GRACE};
 use super::outcome::Handled;
 use super::wire::{BundleRequest, CommandRequest};
 use crate::partition::{
-    BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, Command, CommandError, HeldUntilResponse,
-    LookupResult, Overload, WhenFull,
+    BUNDLE_LATE_MAX, BundleError, BundleResult, Bundled, Class, Command, CommandError, Deadline,
+    HeldUntilResponse, LookupResult, Overload, Progress, WhenFull,
 };
 use quokka_core::{CommandId, EntityKey, EntityType};
 use std::time::Duration;
@@ -21,6 +21,8 @@ pub(crate) struct SessionHandle {
     pub(super) requests: mpsc::Sender<Forwarded>,
     /// Cancelled once all commands that got no response are queued locally.
     pub(super) drained: CancellationToken,
+    /// The owner's responses to commands.
+    pub(super) progress: Progress,
 }
 
 /// The result of an attempt to forward a command.
@@ -38,16 +40,16 @@ pub(crate) enum Sent {
 
 /// A forwarded command that has no response yet.
 pub(crate) struct RemotePending {
-    deadline: Instant,
+    deadline: Deadline,
     reply: oneshot::Receiver<Handled>,
 }
 
 impl RemotePending {
     /// Waits for the response, at most slightly past the command's deadline.
     pub(crate) async fn answer(self) -> Handled {
-        match timeout_at(self.deadline + RESPONSE_GRACE, self.reply).await {
-            Ok(Ok(handled)) => handled,
-            Ok(Err(_)) | Err(_) => Handled { result: Err(CommandError::OutcomeUnknown), by: None },
+        match self.deadline.run(RESPONSE_GRACE, self.reply).await {
+            Some(Ok(handled)) => handled,
+            Some(Err(_)) | None => Handled { result: Err(CommandError::OutcomeUnknown), by: None },
         }
     }
 }
@@ -70,7 +72,7 @@ impl SessionHandle {
         trace_id: Option<&str>,
         kept: HeldUntilResponse,
     ) -> Result<Sent, CommandError> {
-        let deadline = Instant::now() + timeout;
+        let deadline = Deadline::new(timeout, Class::of(&command, when_full), &self.progress);
         let (reply, response) = oneshot::channel();
         let request = CommandRequest {
             number: 0,
@@ -80,7 +82,12 @@ impl SessionHandle {
             entity_type: entity_type.clone(),
             command,
         };
-        let forwarded = Forwarded::Command { request: Box::new(request), deadline, reply, kept };
+        let forwarded = Forwarded::Command {
+            request: Box::new(request),
+            deadline: deadline.clone(),
+            reply,
+            kept,
+        };
         let sent = match when_full {
             WhenFull::Refuse => self.requests.try_send(forwarded),
             WhenFull::Wait => {

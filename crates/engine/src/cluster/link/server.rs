@@ -157,15 +157,21 @@ impl Owner {
     /// Queues a command, or returns it if it has to wait for space.
     fn submit(&mut self, request: CommandRequest) -> Option<CommandRequest> {
         let again = (request.when_full == WhenFull::Wait).then(|| request.clone());
-        let CommandRequest { number, timeout, when_full: _, trace_id, entity_type, command } =
-            request;
+        let CommandRequest { number, timeout, when_full, trace_id, entity_type, command } = request;
         let sampled = Sampled::elsewhere(trace_id.as_deref());
         let traced = trace_id.map(|trace_id| Traced {
             trace_id,
             entity: format!("{entity_type}/{}", command.entity_id),
             command_id: command.command_id.to_string(),
         });
-        match self.partitions.try_submit_traced(&entity_type, command, timeout, None, sampled) {
+        match self.partitions.try_submit_traced(
+            &entity_type,
+            command,
+            when_full,
+            timeout,
+            None,
+            sampled,
+        ) {
             Ok(pending) => self.running.push(response_frame(number, pending, traced)),
             Err(CommandError::Overloaded(_)) if again.is_some() => return again,
             Err(error) => self.fail(number, error),

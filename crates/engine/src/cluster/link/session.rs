@@ -5,7 +5,7 @@ use super::LinkContext;
 use super::forwarded::{Forwarded, RESPONSE_GRACE};
 use super::outcome::{Handled, WasSent};
 use super::wire::{FromOwner, Reader, ToOwner, write};
-use crate::partition::{CommandError, CommandResult};
+use crate::partition::{CommandError, CommandResult, Progress};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use http_body_util::BodyExt;
@@ -50,6 +50,7 @@ pub(super) struct LinkSession<'a> {
     last_number: u64,
     /// When data last arrived from the owner.
     last_received: Instant,
+    progress: Progress,
 }
 
 impl<'a> LinkSession<'a> {
@@ -59,6 +60,7 @@ impl<'a> LinkSession<'a> {
         requests: mpsc::Receiver<Forwarded>,
         out: mpsc::Sender<Bytes>,
         incoming: Incoming,
+        progress: Progress,
     ) -> LinkSession<'a> {
         LinkSession {
             owner,
@@ -72,6 +74,7 @@ impl<'a> LinkSession<'a> {
             pending_bytes: 0,
             last_number: 0,
             last_received: Instant::now(),
+            progress,
         }
     }
 
@@ -219,6 +222,7 @@ impl<'a> LinkSession<'a> {
             ) => {
                 if let Some(Forwarded::Command { reply, .. }) = self.take_pending(number) {
                     self.context.metrics.forwarded();
+                    self.progress.note(self.last_received);
                     let _ = reply.send(Handled { result, by: Some(self.owner.clone()) });
                 }
             }

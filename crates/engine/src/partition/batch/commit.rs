@@ -62,7 +62,7 @@ impl PartitionContext {
     }
 
     async fn append_with_retries(&self, events: &[Event], deadline: Instant) -> Commit {
-        let mut append = Append::begin(&self.shared, events.iter());
+        let mut append = Append::begin(&self.shared);
         let mut budget = self.retry_budget();
         let (mut interruptions, mut warned_at) = (0, None::<Instant>);
         let (store, partition) = (&self.shared.store, &self.partition);

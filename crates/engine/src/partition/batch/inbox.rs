@@ -2,8 +2,10 @@
 //! those behind a command that is likely to hang.
 
 use super::quarantine::Quarantine;
+use super::run::CALL_TIME;
 use super::run_ahead::Prepared;
 use super::verdicts::{Batch, Decided, Verdict};
+use crate::partition::admission::wait_target;
 use crate::partition::cause::Overload;
 use crate::partition::command::CommandError;
 use crate::partition::queue::{Envelope, LookUp, Request};
@@ -13,7 +15,9 @@ use quokka_platform::task;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 /// The worker's end of the queue.
 pub(crate) struct Inbox {
@@ -26,6 +30,8 @@ pub(crate) struct Inbox {
     quarantine: Quarantine,
     /// An entity with a deferred command, and the overdue documents whose deletion that waits for.
     pub(crate) overdue_holders: Option<(EntityId, Vec<EntityId>)>,
+    /// How long the last batch took after it was gathered.
+    pub(crate) last_batch: Duration,
 }
 
 impl Inbox {
@@ -36,6 +42,7 @@ impl Inbox {
             carried: VecDeque::new(),
             quarantine: Quarantine::new(),
             overdue_holders: None,
+            last_batch: Duration::ZERO,
         }
     }
 
@@ -77,13 +84,21 @@ impl Inbox {
         self.context.arrivals.wait_for(wanted, || self.requests.len()).await;
     }
 
-    /// Takes waiting requests up to the batch limits, and replays cached responses immediately.
-    /// Retries of commands in `committing` join that batch.
+    /// Takes one chunk of waiting requests, within the batch limits, and replays cached responses
+    /// immediately. Retries of commands in `committing` join that batch.
     pub(crate) fn gather(&mut self, prepared: &mut Prepared, mut committing: Option<&mut Batch>) {
         let back = self.quarantine.ready();
         self.put_first(back);
         let options = &self.context.shared.options;
-        let (rows_max, bytes_max) = (options.batch_rows_max, options.batch_bytes_max);
+        let handlers = self.context.handlers.load_full();
+        let chunk = handlers.map_or(usize::MAX, |handlers| handlers.commands_within(CALL_TIME));
+        let rows_max = chunk.saturating_add(prepared.batch.first_attempts.len());
+        let rows_max = rows_max.min(options.batch_rows_max);
+        let bytes_max = options.batch_bytes_max;
+        let now = Instant::now();
+        if prepared.is_empty() {
+            prepared.gathered_at = Some(now);
+        }
         while prepared.batch.first_attempts.len() < rows_max && prepared.bytes < bytes_max {
             let request = match self.carried.pop_front() {
                 Some(request) => request,
@@ -98,7 +113,7 @@ impl Inbox {
             match request {
                 Request::Command(envelope) => {
                     prepared.bytes += envelope.command.documents_len();
-                    self.admit(&mut prepared.batch, &mut committing, envelope);
+                    self.admit(&mut prepared.batch, &mut committing, envelope, now);
                 }
                 Request::LookUp(look_up) => {
                     let entity_id = look_up.entity_id.clone();
@@ -124,6 +139,7 @@ impl Inbox {
         batch: &mut Batch,
         committing: &mut Option<&mut Batch>,
         mut envelope: Envelope,
+        now: Instant,
     ) {
         if envelope.is_abandoned() {
             return self.context.respond(envelope, Verdict::Abandoned);
@@ -144,6 +160,10 @@ impl Inbox {
                 self.context.respond(envelope, Verdict::Response(response, replay));
             }
             return;
+        }
+        if let Some(overload) = self.too_late(&envelope, now) {
+            let error = CommandError::Overloaded(overload);
+            return self.context.respond(envelope, Verdict::Failed(error));
         }
         let entity_id = envelope.command.entity_id.clone();
         if self.quarantine.is_full(&entity_id, self.context.shared.options.queue_max) {
@@ -177,6 +197,16 @@ impl Inbox {
             return;
         }
         batch.add(envelope);
+    }
+
+    /// Why a command should not start now. If it expired in its batch, the later commands of its
+    /// entity would have to run again.
+    fn too_late(&self, envelope: &Envelope, now: Instant) -> Option<Overload> {
+        let needed = self.last_batch.min(wait_target(self.context.shared.options.timeout));
+        if now + needed > envelope.deadline.at() {
+            return Some(Overload::TimedOutWaiting);
+        }
+        envelope.place.as_ref()?.shed_if_late(now).then_some(Overload::Backlog)
     }
 
     /// Responds to the callers of a batch. Commands without a result return to the front of the

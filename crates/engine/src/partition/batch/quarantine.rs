@@ -71,9 +71,12 @@ impl Quarantine {
 
     /// Queues a request behind its entity's quarantined command. Returns the request if there is
     /// none.
-    pub(crate) fn join(&mut self, entity_id: &EntityId, request: Request) -> Option<Request> {
+    pub(crate) fn join(&mut self, entity_id: &EntityId, mut request: Request) -> Option<Request> {
         match self.waiting.get_mut(entity_id) {
             Some(waiting) => {
+                if let Request::Command(envelope) = &mut request {
+                    envelope.step_aside();
+                }
                 waiting.push(request);
                 None
             }
@@ -86,8 +89,9 @@ impl Quarantine {
         &mut self,
         context: &Arc<PartitionContext>,
         handlers: Arc<ActiveHandlers>,
-        envelope: Envelope,
+        mut envelope: Envelope,
     ) {
+        envelope.step_aside();
         let entity_id = envelope.command.entity_id.clone();
         let own = context.clone();
         self.hold(context, entity_id, async move { own.try_alone(&handlers, envelope).await });
@@ -211,7 +215,7 @@ impl PartitionContext {
         batch.add(envelope);
         // Not claimed yet, so that a caller that times out meanwhile gets a definite failure.
         let run = self.run_all(&batch, handlers).await;
-        if batch.claim()
+        if batch.claim().is_empty()
             && let Ok(run) = run
             && !run.has_overdue()
         {

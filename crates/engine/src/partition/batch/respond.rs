@@ -4,7 +4,7 @@
 use super::run::{PendingChunk, Run};
 use super::verdicts::{Batch, Verdict};
 use crate::partition::cause::Overload;
-use crate::partition::command::CommandError;
+use crate::partition::command::{CommandError, was_handled};
 use crate::partition::commit::confirm_unrecorded::{Basis, ReadEntity};
 use crate::partition::handlers::ActiveHandlers;
 use crate::partition::queue::Envelope;
@@ -54,17 +54,21 @@ impl PartitionContext {
                 Some(submit) => return submit(self.partition.entity_type.clone(), envelope),
                 None => Err(CommandError::ShuttingDown),
             },
-            Verdict::Abandoned if envelope.deadline <= Instant::now() => {
+            Verdict::Abandoned if envelope.deadline.at() <= Instant::now() => {
                 Err(self.waits_for_storage.reason(envelope.command.is_fresh_id))
             }
             Verdict::Later | Verdict::Abandoned | Verdict::Archived => return,
         };
+        let now = Instant::now();
+        let is_late = now > envelope.deadline.at();
+        if was_handled(&result) {
+            self.progress.note(now);
+        }
         if let Some(handlers) = self.handlers.load().as_ref() {
-            let (command, time) = (&envelope.command, envelope.queued_at.elapsed());
+            let (command, time) = (&envelope.command, now - envelope.queued_at);
             handlers.counters.count(&command.name, metrics::outcome(&result), time);
             handlers.counters.name_if_slow(&command.entity_id, &command.name, time);
-            let (code, is_late) =
-                (&*handlers.handlers, envelope.queued_at + time > envelope.deadline);
+            let code = &*handlers.handlers;
             Ended { code, command, result: &result, is_late, failed_in: None }
                 .note(&self.shared.failures, Vec::new);
         }

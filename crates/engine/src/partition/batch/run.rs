@@ -23,9 +23,14 @@ use quokka_handler::Ran;
 use quokka_storage::store::StoreError;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How many times a batch reruns to resolve conflicts on unique values before it is halved.
 const RUNS_MAX: u32 = 4;
+/// A chunk has as many commands as the handlers have recently run in this time.
+pub(crate) const CALL_TIME: Duration = Duration::from_millis(20);
+/// If they are slower now, the commands that have not started after this time are deferred.
+const CALL_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Deleted entities whose last version cannot be read now, with the reasons.
 type Unreadable = HashMap<EntityId, StoreError>;
@@ -150,6 +155,7 @@ impl PendingChunk {
             row_bytes_max: context.shared.options.row_bytes_max,
             after_refusal: AfterRefusal::GoOn,
             ended: None,
+            time_max: Some(CALL_TIME_MAX),
             shape: handlers.shape(),
         };
         let step = Step::begin(Phase::Handlers, work.tasks.len(), &self.traces);
@@ -278,6 +284,29 @@ impl Run {
         self.indices.extend(executed.indices);
         self.entities.extend(executed.entities.into_iter().map(|entity| numbers[entity]));
         self.outcomes.extend(executed.outcomes);
+    }
+
+    /// Forgets what ran on the entities of the commands at these indices, which have left the
+    /// batch. Returns `None` if nothing remains.
+    pub(crate) fn without(mut self, lost: &[usize]) -> Option<Run> {
+        let mut is_void = vec![false; self.bases.len()];
+        for at in lost.iter().filter_map(|index| self.indices.binary_search(index).ok()) {
+            is_void[self.entities[at]] = true;
+        }
+        for (base, _) in self.bases.iter_mut().zip(&is_void).filter(|(_, is_void)| **is_void) {
+            base.after = base.before.clone();
+        }
+        let indices = std::mem::take(&mut self.indices);
+        let entities = std::mem::take(&mut self.entities);
+        let outcomes = std::mem::take(&mut self.outcomes);
+        for ((index, entity), outcome) in indices.into_iter().zip(entities).zip(outcomes) {
+            if !is_void[entity] {
+                self.indices.push(index);
+                self.entities.push(entity);
+                self.outcomes.push(outcome);
+            }
+        }
+        (!self.indices.is_empty()).then_some(self)
     }
 
     /// How many bytes of rows may still be added.

@@ -10,6 +10,7 @@ use crate::partition::snapshot::Snapshot;
 use quokka_platform::task::{self, Task};
 use quokka_storage::log::Catalog;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// A batch before its commit.
 #[derive(Default)]
@@ -26,6 +27,8 @@ pub(crate) struct Prepared {
     must_rerun: bool,
     /// The total size of its requests.
     pub(crate) bytes: usize,
+    /// When its first requests left the inbox.
+    pub(crate) gathered_at: Option<Instant>,
 }
 
 impl Prepared {

@@ -95,24 +95,24 @@ impl Batch {
         }
     }
 
-    /// Claims the commands, so that their callers can no longer abandon them. Returns `false` if
-    /// any were already abandoned, which invalidates outcomes that were computed with them.
-    pub(crate) fn claim(&mut self) -> bool {
+    /// Claims the commands, so that their callers can no longer abandon them. Returns the indices
+    /// of those that were already abandoned, which invalidates outcomes computed with them.
+    pub(crate) fn claim(&mut self) -> Vec<usize> {
         self.retries.retain(|(_, envelope)| envelope.claim());
-        let mut are_all_there = true;
+        let mut abandoned = Vec::new();
         for (index, (first, verdict)) in
             self.first_attempts.iter_mut().zip(&mut self.verdicts).enumerate()
         {
             if verdict.is_some() || first.claim() {
                 continue;
             }
-            are_all_there = false;
+            abandoned.push(index);
             match self.retries.iter().position(|(of, _)| *of == index) {
                 Some(next) => *first = self.retries.remove(next).1,
                 None => *verdict = Some(Verdict::Abandoned),
             }
         }
-        are_all_there
+        abandoned
     }
 
     /// The commands in order, retries last, for requeueing.
@@ -152,18 +152,16 @@ impl Batch {
         self.verdicts[index] = Some(verdict);
     }
 
-    /// Fails commands that are past their deadline, and returns whether there were any. Call it
-    /// only between attempts, when nothing is in flight.
-    pub(crate) fn expire(&mut self, now: Instant) -> bool {
-        let mut any = false;
-        for (envelope, verdict) in self.first_attempts.iter().zip(&mut self.verdicts) {
-            if verdict.is_none() && envelope.deadline <= now {
-                *verdict =
-                    Some(Verdict::Failed(CommandError::Overloaded(Overload::TimedOutWaiting)));
-                any = true;
-            }
+    /// Fails commands that are past their deadline, and returns their indices. Call it only between
+    /// attempts, when nothing is in flight.
+    pub(crate) fn expire(&mut self, now: Instant) -> Vec<usize> {
+        let mut expired = self.undecided();
+        expired.retain(|index| self.first_attempts[*index].deadline.at() <= now);
+        for index in &expired {
+            let error = CommandError::Overloaded(Overload::TimedOutWaiting);
+            self.decide(*index, Verdict::Failed(error));
         }
-        any
+        expired
     }
 
     /// Between attempts, drops commands whose callers have gone. A node that forwarded a command
@@ -208,7 +206,7 @@ impl Batch {
     pub(crate) fn deadline(&self) -> Instant {
         self.first_attempts
             .iter()
-            .map(|envelope| envelope.deadline)
+            .map(|envelope| envelope.deadline.at())
             .max()
             .unwrap_or_else(Instant::now)
     }

@@ -1,5 +1,6 @@
-//! The worker of one partition: waits for a command, takes all others that are queued, runs and
-//! commits them as one batch, and responds to their callers.
+//! The worker of one partition: waits for a command, takes others that are queued, runs and commits
+//! them as one batch, and responds to their callers. The handlers get them in chunks of a short
+//! time, so a batch takes little longer than a commit.
 //!
 //! While a batch commits, the next one is gathered and run on the states that the first will write.
 //! Nothing of the second batch is sent to the database before the first commits. If that commit
@@ -123,17 +124,22 @@ impl Worker {
     async fn settle(&mut self, mut prepared: Prepared) -> Prepared {
         prepared.finish_running().await;
         let mut turn = self.turn.clone().lock_owned().await;
-        let Prepared { mut batch, lookups, mut run, .. } = prepared;
+        let Prepared { mut batch, lookups, mut run, gathered_at, .. } = prepared;
         self.head = turn.head.take();
         if turn.bundle_appends != self.bundle_appends {
             // Bundles have appended since, possibly to entities that this batch ran ahead on.
             (self.bundle_appends, run) = (turn.bundle_appends, None);
         }
-        let is_as_run = batch.claim() & !batch.expire(Instant::now());
+        let mut lost = batch.claim();
+        lost.extend(batch.expire(Instant::now()));
         let mut next = Prepared::default();
         if batch.has_undecided() {
-            let run = run.filter(|_| is_as_run);
-            self.attempt(&mut batch, run, Some(&mut next)).await;
+            if !lost.is_empty() {
+                run = run.and_then(|run| run.without(&lost));
+            }
+            // The commands that are no longer in the run come before the next batch.
+            let is_partial = !lost.is_empty() && run.is_some();
+            self.attempt(&mut batch, run, (!is_partial).then_some(&mut next)).await;
         }
         if batch.has_undecided() {
             self.requeue(&mut next).await;
@@ -142,6 +148,7 @@ impl Worker {
         turn.head = self.head.take();
         drop(turn);
         self.context.waits_for_storage.set(false);
+        self.inbox.last_batch = gathered_at.map_or(Duration::ZERO, |at| at.elapsed());
         self.respond_to_callers();
         if batch.has_later() {
             // The commands left over from this batch come before those that were gathered since.
@@ -189,7 +196,8 @@ impl Worker {
         let (mut firings, mut fired) = (Batch::default(), Vec::new());
         for (timer, command) in due.ready {
             let waits = context.waits_for_storage.clone();
-            let (mut envelope, pending) = queue::command(command, batch.deadline(), waits, None);
+            let deadline = batch.deadline().into();
+            let (mut envelope, pending) = queue::command(command, deadline, waits, None);
             // The event of this command would have removed the timer.
             envelope.not_archived = Some(shared.log.catalog().fence);
             firings.add(envelope);

@@ -16,6 +16,7 @@
 //! they mix Rust and JavaScript.
 
 mod address;
+mod admission;
 mod attempt;
 mod blocked;
 mod commit_knowledge;

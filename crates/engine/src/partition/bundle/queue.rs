@@ -12,7 +12,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use tokio::time::Instant;
 
 /// The maximum number of commands in a group, and in a bundle that may join a group.
-const GROUP_MAX: usize = 1000;
+pub(super) const GROUP_MAX: usize = 1000;
 const SHORT_MAX: usize = 100;
 /// After an append conflicts with a recorded command, this many groups look up their command ids
 /// before they run.
@@ -44,6 +44,8 @@ pub(super) struct Taken {
     /// Bundles that would delay others: long ones, those with large states or a command that is
     /// likely to hang, and those that could not be decided in a group.
     pub(crate) alone: Vec<Bundle>,
+    /// Bundles that were never attempted, and have waited too long under overload.
+    pub(crate) shed: Vec<Bundle>,
 }
 
 impl BundleQueue {
@@ -118,7 +120,12 @@ impl BundleQueue {
         let mut taken = Taken::default();
         let (mut commands, mut bytes, mut ids) = (0, 0, HashSet::new());
         let (mut skipped, mut shares) = (Vec::new(), HashMap::new());
+        let now = Instant::now();
         while let Some(bundle) = waiting.bundles.front() {
+            if !bundle.was_tried && bundle.place.as_ref().is_some_and(|it| it.shed_if_late(now)) {
+                taken.shed.extend(waiting.take_first());
+                continue;
+            }
             let is_other_kind = taken
                 .group
                 .first()

@@ -9,6 +9,7 @@ use super::commit_knowledge::CommitKnowledge;
 use super::id;
 use super::references::{BUNDLE_BYTES_MAX, Filler};
 use crate::failures::Failures;
+use crate::partition::admission::Place;
 use crate::partition::cause::{Outage, Overload};
 use crate::partition::command::{
     BundleError, BundleResult, Bundled, CommandError, CommandResult, Refusal, handler_time,
@@ -58,6 +59,8 @@ pub(super) struct Bundle {
     pub(crate) outage: Option<Outage>,
     /// Set while a sampled bundle has no response.
     pub(crate) trace: Option<Arc<Trace>>,
+    /// `None` if its first command has an unknown type, and once it has a response.
+    pub(crate) place: Option<Place>,
     /// Empty for a plain bundle.
     pub(crate) transaction: Transaction,
     is_transaction: bool,
@@ -141,6 +144,7 @@ impl Bundle {
             unexpired: Vec::new(),
             outage: None,
             trace: None,
+            place: None,
             commands,
             transaction: Transaction::default(),
             is_transaction: matches!(caller, Caller::Transaction(_)),
@@ -179,8 +183,12 @@ impl Bundle {
         result: BundleResult,
     ) {
         let caller = self.caller.take();
+        let was_handled = matches!(result, Ok(_) | Err(BundleError::Refused { .. }));
+        if let Some(place) = self.place.take().filter(|_| was_handled) {
+            place.complete();
+        }
         let is_late =
-            matches!(&caller, Some(Caller::Transaction(it)) if it.deadline < Instant::now());
+            matches!(&caller, Some(Caller::Transaction(it)) if it.deadline.at() < Instant::now());
         let LatestRun { used, has_guessed, failed_in } = &self.transaction.latest;
         let touched = || {
             let named = self.commands.iter().filter(|it| handlers_of(&it.entity_type).is_some());

@@ -14,6 +14,7 @@ use super::queue::Taken;
 use super::request::{Bundle, Caller};
 use crate::partition::cause::{AttemptError, Outage, Overload};
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError};
+use crate::partition::deadline::Class;
 use crate::partition::queue::Envelope;
 use crate::partition::telemetry::trace::{Sampled, Trace};
 use quokka_core::{EntityType, Partition};
@@ -58,13 +59,12 @@ impl BundleContext {
             Trace::of_bundle(sampled, &bundle.commands, |name| self.registry.handlers_of(name))
         });
         let deadline = bundle.deadline;
-        if self.is_full() {
-            self.respond(
-                &mut bundle,
-                Err(BundleError::Whole(CommandError::Overloaded(Overload::QueueFull))),
-            );
-        } else {
-            self.serve(self.queue.put(vec![bundle]));
+        match self.admit(&bundle.commands, Some(deadline)) {
+            Ok(place) => {
+                bundle.place = place;
+                self.serve(self.queue.put(vec![bundle]));
+            }
+            Err(error) => self.respond(&mut bundle, Err(BundleError::Whole(error))),
         }
         match timeout_at(deadline + BUNDLE_LATE_MAX, response).await {
             Ok(Ok(result)) => result,
@@ -77,51 +77,50 @@ impl BundleContext {
     pub(crate) fn submit_transaction(
         self: &Arc<Self>,
         entity_type: EntityType,
-        envelope: Envelope,
+        mut envelope: Envelope,
+        class: Class,
     ) -> Result<(), CommandError> {
-        self.check_room().map(|()| self.queue_transaction(entity_type, envelope))
+        let root = root_of(entity_type, &envelope);
+        let deadline = (class == Class::Single).then(|| envelope.deadline.at());
+        envelope.place = self.admit(&root, deadline)?;
+        self.queue_transaction(root, envelope);
+        Ok(())
     }
 
     /// Like `submit_transaction`, for a command that was already accepted. Its caller gets any
     /// error.
-    pub(crate) fn adopt_transaction(self: &Arc<Self>, entity_type: EntityType, envelope: Envelope) {
-        match self.check_room() {
-            Ok(()) => self.queue_transaction(entity_type, envelope),
+    pub(crate) fn adopt_transaction(
+        self: &Arc<Self>,
+        entity_type: EntityType,
+        mut envelope: Envelope,
+    ) {
+        let root = root_of(entity_type, &envelope);
+        match self.admit(&root, None) {
+            Ok(place) => {
+                envelope.place = place;
+                self.queue_transaction(root, envelope);
+            }
             Err(error) => envelope.respond(Err(error)),
         }
     }
 
-    fn check_room(&self) -> Result<(), CommandError> {
-        if self.shared.closing.is_cancelled() {
-            return Err(CommandError::ShuttingDown);
-        }
-        if self.is_full() {
-            return Err(CommandError::Overloaded(Overload::QueueFull));
-        }
-        Ok(())
-    }
-
-    fn queue_transaction(self: &Arc<Self>, entity_type: EntityType, envelope: Envelope) {
+    fn queue_transaction(self: &Arc<Self>, root: Vec<Bundled>, mut envelope: Envelope) {
         // From here on, the caller cannot know that the command had no effect. So it is given up
         // early enough to tell the caller.
         envelope.claim();
-        let timeout = envelope.deadline.saturating_duration_since(Instant::now());
+        let timeout = envelope.deadline.at().saturating_duration_since(Instant::now());
         let timeout = timeout - (timeout / 10).min(3 * POLL_INTERVAL);
-        let root = Bundled { entity_type, command: envelope.command.clone(), from: Vec::new() };
         let trace = envelope.trace.clone();
-        let mut bundle = Bundle::new(vec![root], timeout, Caller::Transaction(Box::new(envelope)));
+        let place = envelope.place.take();
+        let mut bundle = Bundle::new(root, timeout, Caller::Transaction(Box::new(envelope)));
         bundle.trace = trace;
+        bundle.place = place;
         let expected = self.callees.expected(&bundle.root_command(), &bundle.commands[0].command);
         let locate = |(key, expect)| (Address::new(&self.shared.log, &key), expect);
         bundle.transaction.expected = expected.into_iter().map(locate).collect();
         bundle.transaction.prefetch =
             self.prefetcher.start(&self.shared, &bundle.transaction.expected);
         self.serve(self.queue.put(vec![bundle]));
-    }
-
-    /// Whether the queue has no room.
-    pub(crate) fn is_full(&self) -> bool {
-        self.queue.commands() >= self.shared.options.queue_max
     }
 
     fn serve(self: &Arc<Self>, must_serve: bool) {
@@ -143,11 +142,15 @@ impl BundleContext {
             else {
                 continue;
             };
-            let Some(Taken { group, alone }) =
+            let Some(Taken { group, alone, shed }) =
                 self.queue.take(&self.costs, |bundle| self.weigh(bundle))
             else {
                 return;
             };
+            for mut bundle in shed {
+                let error = CommandError::Overloaded(Overload::Backlog);
+                self.respond(&mut bundle, Err(BundleError::Whole(error)));
+            }
             alone.into_iter().for_each(|bundle| self.run_alone(bundle));
             if !group.is_empty() {
                 let mut starting = std::pin::pin!(self.start(group, permit));
@@ -391,4 +394,9 @@ impl BundleContext {
             }
         }
     }
+}
+
+/// The commands of a transaction, as a bundle.
+fn root_of(entity_type: EntityType, envelope: &Envelope) -> Vec<Bundled> {
+    vec![Bundled { entity_type, command: envelope.command.clone(), from: Vec::new() }]
 }

@@ -8,10 +8,8 @@
 use crate::partition::in_flight;
 use crate::partition::rare::Rare;
 use crate::partition::shared::Shared;
-use quokka_core::Event;
 use quokka_platform::backoff::Backoff;
 use quokka_platform::metrics::{BatchMetrics, Conflict};
-use quokka_storage::log::ClientAppend;
 use quokka_storage::store::AppendError;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -26,12 +24,10 @@ pub(crate) struct Append<'s> {
     pub(crate) was_unknown: bool,
     pub(crate) backoff: Backoff,
     _under_way: in_flight::Append<'s>,
-    _of_clients: Option<ClientAppend<'s>>,
 }
 
 impl<'s> Append<'s> {
-    pub(crate) fn begin<'e>(shared: &'s Shared, events: impl Iterator<Item = &'e Event>) -> Self {
-        let of_clients = events.filter(|event| event.command_id.is_from_client()).count();
+    pub(crate) fn begin(shared: &'s Shared) -> Self {
         let started = Instant::now();
         Append {
             metrics: &shared.metrics,
@@ -40,7 +36,6 @@ impl<'s> Append<'s> {
             was_unknown: false,
             backoff: Backoff::new(),
             _under_way: shared.under_way.begin(),
-            _of_clients: shared.log.clients().append(of_clients),
         }
     }
 

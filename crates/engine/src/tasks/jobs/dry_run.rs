@@ -14,8 +14,9 @@ use quokka_core::{
 use quokka_handler::transactions::{self, Sequence, Source};
 use quokka_handler::uses_graph;
 use quokka_platform::clock::now_micros;
+use quokka_platform::pacing::Background;
 use quokka_platform::task::BoxFuture;
-use quokka_storage::log::{Background, Log};
+use quokka_storage::log::Log;
 use quokka_storage::store::{StoreError, scan};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

@@ -12,7 +12,6 @@
 mod candidates;
 mod dry_run;
 mod operate;
-mod pace;
 mod recount;
 mod selection;
 mod slices;
@@ -21,5 +20,4 @@ mod window;
 
 pub use dry_run::{DryRun, Sample};
 pub use operate::{JobError, JobState, JobStatus};
-pub use slices::CLIENTS_PATH;
 pub(super) use slices::Jobs;

@@ -6,7 +6,8 @@
 use crate::tasks::runner::Tasks;
 use quokka_core::tasks::JobOptions;
 use quokka_core::{EntityId, EntityType};
-use quokka_storage::log::{Background, DocumentScan};
+use quokka_platform::pacing::Background;
+use quokka_storage::log::DocumentScan;
 use quokka_storage::store::StoreError;
 use quokka_storage::store::tasks::jobs::{Job, Progress};
 use std::time::Duration;

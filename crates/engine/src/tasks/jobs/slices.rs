@@ -2,7 +2,6 @@
 //!
 //! A node runs one slice at a time, so its jobs take turns.
 
-use super::pace::{ALONE, Slice, WITH_CLIENTS, WindowStats, cutoff};
 use super::selection::{Selection, Verdict};
 use super::survey::{Starter, Survey};
 use super::window::Window;
@@ -11,19 +10,21 @@ use crate::tasks::poller::Work;
 use crate::tasks::runner::Tasks;
 use async_trait::async_trait;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join, join_all, try_join_all};
+use futures_util::future::{BoxFuture, join, try_join_all};
 use quokka_core::tasks::{JobId, JobOptions, JobReport};
 use quokka_platform::clock::now_micros;
 use quokka_platform::metrics::count_failed_task_command;
+use quokka_platform::pacing::Background;
 use quokka_storage::store::tasks::jobs::{self, Candidates, Job, Progress};
 use quokka_storage::store::tasks::{self, Retry, Row};
 use quokka_storage::store::{StoreError, deliveries, scan};
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-/// The path at which a node says whether clients are sending it commands.
-pub const CLIENTS_PATH: &str = "/v1/cluster/clients";
-const CLIENTS_TIMEOUT: Duration = Duration::from_millis(200);
+/// No window begins after a slice has taken this long.
+const SLICE: Duration = Duration::from_millis(500);
+/// The most documents in a window.
+const WINDOW_MAX: usize = 2000;
 /// After this many milliseconds, another node may take over a slice.
 const CLAIM: i64 = 5000;
 /// The pause after an error grows by the first with each attempt, in milliseconds.
@@ -176,11 +177,10 @@ impl Tasks {
         options: &JobOptions,
         (claimed, attempts): (Instant, u32),
     ) -> Result<(), String> {
-        let commit_time = claimed.elapsed();
         let selection = Selection::new(self, options)?.with_handoff();
         let work = async {
             self.prepare(job, &selection, attempts).await?;
-            self.run_windows(job, &selection, (claimed, commit_time)).await
+            self.run_windows(job, &selection, claimed).await
         };
         let ended = work.await;
         job.progress.warnings = selection.warnings(&mut job.progress.observed);
@@ -232,7 +232,7 @@ impl Tasks {
         &self,
         job: &mut Job,
         selection: &Selection<'_>,
-        (claimed, commit_time): (Instant, Duration),
+        claimed: Instant,
     ) -> Result<(), String> {
         let (options, deadline) =
             (selection.options, claimed + Duration::from_millis(CLAIM as u64));
@@ -241,44 +241,36 @@ impl Tasks {
         };
         let text = |it: StoreError| it.to_string();
         let room = self.partitions().spare_places().min(REQUESTS_BYTES_MAX / options.request.len());
-        let others_have_clients = self.have_others_clients().await;
-        let clients = self.partitions().log().clients();
         // The documents after `progress.after` that have been read.
         let indexed = job.progress.candidates.iter().flat_map(|it| &it.ids);
         let mut ahead = Vec::from_iter(indexed.map(|id| (id.clone(), None)));
         let is_full_pass = job.progress.candidates.is_none();
-        let (mut slice, mut page_length) = (Slice::new(commit_time), None);
+        let slice_end = Instant::now() + SLICE;
+        let mut last_window = Duration::ZERO;
         let is_cascade =
             job.progress.is_of_deletion && options.refuses_later_life(&job.progress.allowed);
         let cascade = is_cascade.then(|| job.id.clone());
         let was_exact = job.progress.is_exact;
         let mut is_stored_as_exact = was_exact;
-        while slice.admit_window().await {
+        while Instant::now() < slice_end {
             let Job { id, progress, started_at, .. } = &mut *job;
             self.check_shape(id, selection, shape)?;
             if progress.candidates.as_ref().is_some_and(|it| it.ids.is_empty() && !it.are_last) {
                 break;
             }
-            let has_clients = others_have_clients || self.alarms().has_clients();
-            let (pace, began) = (if has_clients { WITH_CLIENTS } else { ALONE }, Instant::now());
-            let size = pace.limit(progress.window.min(room));
-            let commands = pace.commands(size, slice.headroom());
+            let throttle = self.partitions().log().throttle(Background::Job);
+            let began = Instant::now();
+            let size = progress.window.min(room).clamp(1, WINDOW_MAX);
             progress.window = size / 2;
             if ahead.is_empty() && is_full_pass {
-                ahead = selection
-                    .page(progress.after.as_ref(), &last, pace.page(size, page_length))
-                    .await
-                    .map_err(text)?;
-                page_length = Some(ahead.len());
+                ahead = selection.page(progress.after.as_ref(), &last, size).await.map_err(text)?;
             }
-            let available = size.min(ahead.len());
+            let count = size.min(ahead.len());
             if options.filter.is_some() {
-                let parts =
-                    ahead[..available].chunks_mut(available.div_ceil(READS_MAX).max(READ_MIN));
+                let parts = ahead[..count].chunks_mut(count.div_ceil(READS_MAX).max(READ_MIN));
                 let reads = Vec::from_iter(parts.map(|part| selection.decide(part)));
                 try_join_all(reads).await.map_err(text)?;
-                let has_commands =
-                    ahead[..available].iter().any(|it| it.1 != Some(Verdict::Excluded));
+                let has_commands = ahead[..count].iter().any(|it| it.1 != Some(Verdict::Excluded));
                 let starter = match id.owner() {
                     Some(_) => Starter::Handler { has_commands },
                     None => Starter::Operator,
@@ -294,8 +286,6 @@ impl Tasks {
                     }
                 }
             }
-            let cutoff = cutoff(&ahead[..available], commands);
-            let count = cutoff.unwrap_or(available);
             let candidates = Vec::from_iter(ahead.drain(..count));
             let Some((after, _)) = candidates.last().cloned() else {
                 progress.is_complete = true;
@@ -312,28 +302,22 @@ impl Tasks {
             let report = progress.report.clone();
             let window =
                 Window { selection, command_id, report, cascade: cascade.clone(), deadline };
+            let expects_next_window = Instant::now() + last_window < slice_end;
             let read_ahead = async {
-                if ahead.is_empty() && is_full_pass && !has_clients && slice.expects_next_window() {
+                if ahead.is_empty() && is_full_pass && expects_next_window {
                     // After an error, the next window reads again, and reports it.
                     ahead = selection.page(Some(&after), &last, size).await.unwrap_or_default();
                 }
             };
-            let (read, before) = (began.elapsed(), clients.commands());
             progress.report = join(read_ahead, window.run(candidates)).await.1?;
             progress.is_exact = was_exact;
             (progress.after, progress.examined) = (Some(after), progress.examined + count as u64);
             if let Some(candidates) = &mut progress.candidates {
                 candidates.ids.drain(..count);
             }
-            progress.window = pace.next(cutoff.unwrap_or(size), began.elapsed());
-            let stats = WindowStats {
-                read,
-                run: began.elapsed() - read,
-                has_commands,
-                client_commands: clients.commands() - before,
-                ends_page: ahead.is_empty() && is_full_pass,
-            };
-            slice.pause(&pace, stats).await;
+            progress.window = throttle.next_size(size, count);
+            throttle.pause().await;
+            last_window = began.elapsed();
         }
         Ok(())
     }
@@ -372,12 +356,6 @@ impl Tasks {
             };
         }
         Ok(())
-    }
-
-    async fn have_others_clients(&self) -> bool {
-        let (cluster, nodes) = (&self.0.cluster, self.0.cluster.others());
-        let ask = |node| timeout(CLIENTS_TIMEOUT, cluster.ask::<_, bool>(node, CLIENTS_PATH, &()));
-        join_all(nodes.iter().map(ask)).await.into_iter().any(|it| it == Ok(Some(true)))
     }
 
     /// Ends the task of a job that has ended, with its `then` if it has one.

@@ -8,7 +8,7 @@ use super::operate::JobError;
 use super::selection::Selection;
 use quokka_core::CollectTree;
 use quokka_core::tasks::JobWarning;
-use quokka_storage::log::Background;
+use quokka_platform::pacing::Background;
 use quokka_storage::store::tasks::jobs::Progress;
 use quokka_storage::store::{StoreError, scan};
 use std::collections::BTreeSet;

@@ -2,7 +2,7 @@
 
 use super::pool::{Ended, Pool, Worker, gone};
 use super::protocol::{CommandItem, End, Message, frame};
-use super::slots::Slot;
+use super::slots::{Account, Slot};
 use crate::HandlersUnavailable;
 use parking_lot::Mutex;
 use quokka_core::transaction::Transaction;
@@ -28,8 +28,10 @@ impl Pool {
         self: &Arc<Self>,
         is_slow: bool,
     ) -> Result<Lease, HandlersUnavailable> {
-        let slot =
-            if is_slow { self.slots.take_spare().await } else { self.slots.take_healthy().await };
+        let slot = match is_slow {
+            true => self.slots.take_spare().await,
+            false => self.slots.take_healthy(Account::Transactions).await,
+        };
         let slot = slot.ok_or_else(gone)?;
         let worker = Mutex::new(Some((self.worker(|_| 0).await?, 0)));
         Ok(Lease { pool: self.clone(), slot: Some(slot), worker })

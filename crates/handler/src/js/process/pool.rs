@@ -15,7 +15,8 @@ use super::protocol::{
     End, Flush, HEADER, Keep, LOG_PREFIX, Loading, Message, Named, Report, SUBCOMMAND, frame,
 };
 use super::shared_calls::{CALL_MAX, SharedCalls};
-use super::slots::{Slot, Slots};
+use super::slots::{Account, Slot, Slots};
+use crate::cost::Cost;
 use crate::js::large::held::Held;
 use crate::js::large::states::States;
 use crate::{HandlersUnavailable, Ran, cpu};
@@ -26,6 +27,7 @@ use quokka_core::{Failure, HandlerFault, Json, Outcome, State, Work};
 use quokka_platform::task;
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -267,6 +269,8 @@ pub(crate) struct Pool {
     idle: Mutex<Vec<Worker>>,
     pub(crate) slots: Arc<Slots>,
     shared_calls: SharedCalls,
+    /// By module.
+    costs: Mutex<HashMap<usize, Arc<Cost>>>,
     /// The last name assigned to a resident state.
     last_name: AtomicU64,
 }
@@ -279,6 +283,7 @@ impl Pool {
             idle: Mutex::new(vec![first]),
             slots: Slots::new(processes),
             shared_calls: SharedCalls::default(),
+            costs: Mutex::default(),
             last_name: AtomicU64::default(),
         })
     }
@@ -286,6 +291,11 @@ impl Pool {
     /// Logs a line that a process has sent with the result of a transaction.
     pub(crate) fn log(&self, line: &str) {
         log_line(line, self.start.is_quiet);
+    }
+
+    /// What the commands of a module have cost in the processes.
+    pub(crate) fn cost_of(&self, module: usize) -> Arc<Cost> {
+        self.costs.lock().entry(module).or_default().clone()
     }
 
     pub(super) fn idle(&self) -> parking_lot::MutexGuard<'_, Vec<Worker>> {
@@ -335,7 +345,7 @@ impl Pool {
         module: usize,
         work: Work,
     ) -> Result<Ran, HandlersUnavailable> {
-        if let Some(slot) = self.slots.take_free() {
+        if let Some(slot) = self.slots.take_free(module) {
             return self.run_at(slot, module, work).await;
         }
         // A batch that may hang queues alone. One with a large state needs the process that holds
@@ -364,7 +374,7 @@ impl Pool {
     /// Runs the batches that wait to share a call.
     async fn run_shared(self: Arc<Self>, module: usize) {
         let mut has_more = true;
-        while has_more && let Some(slot) = self.slots.take_healthy().await {
+        while has_more && let Some(slot) = self.slots.take_healthy(Account::Module(module)).await {
             let call;
             (call, has_more) = self.shared_calls.next(module);
             let Some(mut call) = call else { continue };
@@ -408,6 +418,7 @@ impl Pool {
             return Ok(None);
         };
         self.idle().push(worker);
+        self.cost_of(module).note(sent.elapsed(), &outcomes);
         if outcomes.iter().any(|outcome| matches!(outcome, Outcome::NoRoom)) {
             return Ok(None);
         }
@@ -431,11 +442,13 @@ impl Pool {
         let mut may_keep = true;
         // The number of processes known to have died at the next command.
         let mut deaths = 0;
+        let began = Instant::now();
         while outcomes.len() < total {
             if work.done - first < outcomes.len() {
                 // Apply the outcomes received so far before running the rest.
                 let texts = follow(&work, &mut states, &outcomes[work.done - first..])?;
                 advance(&mut work, &outcomes, first, texts);
+                work.check_time(began.elapsed());
             }
             let large = if may_keep { self.large(&work) } else { Vec::new() };
             let states_held = |worker: &Worker| {
@@ -454,6 +467,7 @@ impl Pool {
             match worker.exchange(&message, &mut outcomes, total).await {
                 Ended::Reported(End::Done) => {
                     self.shared_calls.note(module, &work, sent.elapsed());
+                    self.cost_of(module).note(sent.elapsed(), &outcomes[before..]);
                     self.slots.note(module, &work, first, &outcomes);
                     let texts = follow(&work, &mut states, &outcomes[work.done - first..])?;
                     for Named { entity, after, .. } in names {

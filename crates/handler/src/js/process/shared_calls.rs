@@ -5,8 +5,8 @@
 //! arrive. With 1,000 entities and 256 connections, this gives 1.32 times the throughput.
 //!
 //! All batches in a call wait for its last command, so commands that were recently slow are
-//! excluded. If a call does not finish or runs out of room, each batch runs again alone. That is
-//! safe because nothing has been committed yet.
+//! excluded. If a call does not finish or runs out of room or time, each batch runs again alone.
+//! That is safe because nothing has been committed yet.
 
 use crate::{HandlersUnavailable, Ran};
 use parking_lot::Mutex;
@@ -56,6 +56,7 @@ struct Part {
     entities: usize,
     tasks: usize,
     bytes_left: usize,
+    time_max: Option<Duration>,
     reply: Reply,
 }
 
@@ -125,6 +126,7 @@ impl SharedCalls {
                 entities: work.entities.len(),
                 tasks: work.tasks.len(),
                 bytes_left: work.bytes_left,
+                time_max: work.time_max,
                 reply,
             };
             match &mut call {
@@ -174,6 +176,7 @@ impl Call {
                 tasks: tasks.by_ref().take(part.tasks).map(own).collect(),
                 done,
                 bytes_left: part.bytes_left,
+                time_max: part.time_max,
                 row_bytes_max,
                 after_refusal,
                 ended,
@@ -216,6 +219,7 @@ pub(super) mod tests {
             row_bytes_max: 1000,
             after_refusal: AfterRefusal::GoOn,
             ended: None,
+            time_max: None,
         }
     }
 

@@ -9,6 +9,9 @@
 //! failed on other entities, and last to those with a command that failed on the same entity. If
 //! there are several slots, one is reserved for batches without suspect commands.
 //!
+//! Among batches of one rank, it goes to the module that has held slots for the shortest time
+//! (fair queueing), so a backlog of slow commands delays another type by at most one call.
+//!
 //! A batch is ranked when a slot becomes free, not when it arrives. So if many hanging commands
 //! arrive together, the first failures move the rest behind healthy commands that arrived later.
 
@@ -50,15 +53,30 @@ struct State {
     suspects: usize,
     waiting: VecDeque<Waiting>,
     history: History,
+    /// How long each account has held slots.
+    used: HashMap<Account, Duration>,
+    /// The most that an account had used when it got a slot. An account that was idle continues
+    /// from here, so that it cannot save up time.
+    used_min: Duration,
+}
+
+/// What the time of a slot is charged to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Account {
+    Module(usize),
+    Transactions,
 }
 
 /// A permit to use one process. Dropping it passes the slot to the next waiting batch.
 pub(crate) struct Slot {
     slots: Arc<Slots>,
+    account: Account,
+    since: Instant,
     is_suspect: bool,
 }
 
 struct Waiting {
+    account: Account,
     calls: Vec<Call>,
     /// The suspicion that applies whatever the history of the calls.
     least: Suspicion,
@@ -115,36 +133,46 @@ impl Slots {
     }
 
     /// Takes a free slot, unless a batch is waiting or a command is suspect.
-    pub(crate) fn take_free(self: &Arc<Self>) -> Option<Slot> {
+    pub(crate) fn take_free(self: &Arc<Self>, module: usize) -> Option<Slot> {
         let mut state = self.state.lock();
         if state.free == 0 || !state.waiting.is_empty() || !state.history.commands.is_empty() {
             return None;
         }
-        state.free -= 1;
-        Some(Slot { slots: self.clone(), is_suspect: false })
+        state.grant(Account::Module(module));
+        Some(self.slot(Account::Module(module), false))
+    }
+
+    fn slot(self: &Arc<Self>, account: Account, is_suspect: bool) -> Slot {
+        Slot { slots: self.clone(), account, since: Instant::now(), is_suspect }
     }
 
     /// Waits for a slot for the batch. Returns `None` if the pool was dropped.
     pub(crate) async fn take(self: &Arc<Self>, module: usize, work: &Work) -> Option<Slot> {
-        match self.take_free() {
+        match self.take_free(module) {
             Some(slot) => Some(slot),
-            None => self.wait(calls(module, work), Suspicion::None).await,
+            None => self.wait(Account::Module(module), calls(module, work), Suspicion::None).await,
         }
     }
 
     /// Waits for a slot for a batch without suspect commands.
-    pub(crate) async fn take_healthy(self: &Arc<Self>) -> Option<Slot> {
-        self.wait(Vec::new(), Suspicion::None).await
+    pub(crate) async fn take_healthy(self: &Arc<Self>, account: Account) -> Option<Slot> {
+        self.wait(account, Vec::new(), Suspicion::None).await
     }
 
-    /// Waits for a slot for work that may keep it for long, and so is ranked as suspect.
+    /// Waits for a slot for a transaction that may keep it for long, and so is ranked as suspect.
     pub(crate) async fn take_spare(self: &Arc<Self>) -> Option<Slot> {
-        self.wait(Vec::new(), Suspicion::Possible).await
+        self.wait(Account::Transactions, Vec::new(), Suspicion::Possible).await
     }
 
-    async fn wait(self: &Arc<Self>, calls: Vec<Call>, least: Suspicion) -> Option<Slot> {
+    async fn wait(
+        self: &Arc<Self>,
+        account: Account,
+        calls: Vec<Call>,
+        least: Suspicion,
+    ) -> Option<Slot> {
         let (reply, granted) = oneshot::channel();
-        self.state.lock().waiting.push_back(Waiting { calls, least, since: Instant::now(), reply });
+        let waiting = Waiting { account, calls, least, since: Instant::now(), reply };
+        self.state.lock().waiting.push_back(waiting);
         self.give();
         granted.await.ok()
     }
@@ -155,7 +183,7 @@ impl Slots {
             let next = self.state.lock().next(Instant::now());
             let Some((waiting, is_suspect)) = next else { return };
             // If the caller is gone, the slot is dropped here and passes to the next batch.
-            let _ = waiting.reply.send(Slot { slots: self.clone(), is_suspect });
+            let _ = waiting.reply.send(self.slot(waiting.account, is_suspect));
         }
     }
 
@@ -221,6 +249,7 @@ impl Drop for Slot {
         {
             let mut state = self.slots.state.lock();
             state.free += 1;
+            *state.used.entry(self.account).or_default() += self.since.elapsed();
             state.suspects -= usize::from(self.is_suspect);
         }
         self.slots.give();
@@ -228,6 +257,17 @@ impl Drop for Slot {
 }
 
 impl State {
+    fn used_by(&self, account: Account) -> Duration {
+        self.used.get(&account).copied().unwrap_or_default().max(self.used_min)
+    }
+
+    /// Takes a free slot.
+    fn grant(&mut self, account: Account) {
+        self.free -= 1;
+        self.used_min = self.used_by(account);
+        self.used.insert(account, self.used_min);
+    }
+
     /// Takes a free slot for the next waiting batch. Also returns whether that batch is suspect.
     fn next(&mut self, now: Instant) -> Option<(Waiting, bool)> {
         if self.free == 0 || self.waiting.is_empty() {
@@ -240,11 +280,15 @@ impl State {
             .map(|waiting| self.history.suspicion(&waiting.calls).max(waiting.least))
             .zip(0..)
             .collect();
-        let healthy = ranked.iter().filter(|(suspicion, _)| *suspicion == Suspicion::None).min();
+        let order = |&&(suspicion, at): &&(Suspicion, usize)| {
+            (suspicion, self.used_by(self.waiting[at].account), at)
+        };
+        let healthy =
+            ranked.iter().filter(|(suspicion, _)| *suspicion == Suspicion::None).min_by_key(order);
         let suspect = ranked
             .iter()
             .filter(|(suspicion, _)| *suspicion != Suspicion::None)
-            .min()
+            .min_by_key(order)
             .filter(|_| self.suspects < self.suspects_max);
         let is_overdue = |&(suspicion, at): &(Suspicion, usize)| {
             suspicion != Suspicion::None
@@ -256,7 +300,7 @@ impl State {
         let (suspicion, at) = *first.or(second)?;
         let is_suspect = suspicion != Suspicion::None;
         let waiting = self.waiting.remove(at)?;
-        self.free -= 1;
+        self.grant(waiting.account);
         self.suspects += usize::from(is_suspect);
         Some((waiting, is_suspect))
     }
@@ -403,6 +447,24 @@ mod tests {
         let held = slots.take(0, &work("x", "y")).await.unwrap();
         tokio::time::advance(SUSPECT_FOR).await;
         assert_eq!(order(&slots, held, &waiting[..2]).await, ["bad loop", "new loop"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backlog_of_one_module_delays_another_by_one_call() {
+        let slots = Slots::new(1);
+        let order = Mutex::new(String::new());
+        let call = async |module: usize, millis: u64| {
+            let _slot = slots.take(module, &work("x", "y")).await;
+            *order.lock() += &module.to_string();
+            tokio::time::sleep(Duration::from_millis(millis)).await;
+        };
+        // Time that a module has used alone does not count against it later.
+        call(0, 5000).await;
+        call(0, 1).await;
+        order.lock().clear();
+        let calls = [[(0, 25); 3].as_slice(), &[(1, 10); 6]].concat();
+        futures_util::future::join_all(calls.into_iter().map(|it| call(it.0, it.1))).await;
+        assert_eq!(*order.lock(), "011101110");
     }
 
     #[tokio::test(start_paused = true)]

@@ -231,6 +231,7 @@ impl Problem {
                 "the transaction timed out: its handlers are too slow, or it had to wait for other \
                  writers of its entities"
             }
+            Overload::Backlog => "commands arrive faster than this node can handle them",
             Overload::Contended => "other writers keep changing the same data",
         };
         let detail = format!("{what}, so this attempt changed nothing; retry later");

@@ -27,7 +27,6 @@ pub(super) fn options() -> Options {
         bulk_spill_max: 1 << 20,
         csv_spill_max: 1 << 20,
         csv_snapshots_max: 4,
-        bulk_window: 64,
         unread_max: 1 << 30,
         bundle_max: 1000,
         header_timeout: Duration::from_secs(60),

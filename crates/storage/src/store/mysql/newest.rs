@@ -64,6 +64,7 @@ impl ReadRows for Newest {
         ids: &[EntityId],
         bytes_max: usize,
     ) -> Result<ByEntity<WithChain>, StoreError> {
+        let _share = self.pool.share_of(entity_type).await.map_err(read_error)?;
         let (mut found, mut rest) = (HashMap::new(), sorted_unique(ids));
         if self.older_rows.of(entity_type).is_some_and(|rows| rows <= OLDER_MAX as f64) {
             match self.short_histories(entity_type, &rest, bytes_max).await {

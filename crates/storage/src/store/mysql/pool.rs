@@ -17,6 +17,7 @@ mod incarnation;
 mod output;
 mod reads;
 mod snapshot;
+mod table_shares;
 mod write_permits;
 mod writes;
 
@@ -136,6 +137,9 @@ struct Inner {
     permits: Arc<Semaphore>,
     /// Fewer than `permits`, so that appends waiting for a lock leave connections for reads.
     write_permits: WritePermits,
+    table_shares: table_shares::TableShares,
+    /// A quarter of `permits`, because a change of a table may wait for another client's lock.
+    alter_permits: Semaphore,
     snapshot_permits: snapshot::SnapshotPermits,
     idle: Mutex<Vec<Idle>>,
     /// Incremented when all connections become stale. Those of an earlier generation are not
@@ -193,6 +197,8 @@ impl Inner {
             allowed: AtomicUsize::new(size.max(1)),
             permits: Arc::new(Semaphore::new(size.max(1))),
             write_permits: WritePermits::new(writes::writes_max(size)),
+            table_shares: Default::default(),
+            alter_permits: Semaphore::new(size.div_ceil(4).max(1)),
             snapshot_permits: snapshot::SnapshotPermits::new(),
             idle: Mutex::default(),
             generation: AtomicU64::new(0),

@@ -40,7 +40,7 @@ use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The maximum number of partitions in a statement for their ends.
 const HEADS_CHUNK: usize = 2048;
@@ -95,6 +95,10 @@ impl MysqlStore {
 
     async fn rows(&self, statement: Statement) -> Result<Vec<Row>, StoreError> {
         self.pool.query(statement.as_bytes()).await.map_err(read_error)
+    }
+
+    async fn share_of(&self, table: &EntityType) -> Result<OwnedSemaphorePermit, StoreError> {
+        self.pool.share_of(table).await.map_err(read_error)
     }
 
     /// Reads events in order, each statement resuming after the previous one. Their size is
@@ -184,6 +188,7 @@ impl EventStore for MysqlStore {
     }
 
     async fn head(&self, partition: &Partition) -> Result<u64, StoreError> {
+        let _share = self.share_of(&partition.entity_type).await?;
         let rows = self.rows(statement::head(partition, self.read_mode())).await?;
         let row = rows.into_iter().next().ok_or_else(|| StoreError::unreadable("event_id"))?;
         Cells::new(row).number("event_id")
@@ -224,6 +229,7 @@ impl EventStore for MysqlStore {
         entity_type: &EntityType,
         ids: &[EntityId],
     ) -> Result<Vec<Option<EventPosition>>, StoreError> {
+        let _share = self.share_of(entity_type).await?;
         let mut found = HashMap::with_capacity(ids.len());
         for chunk in sorted_unique(ids).chunks(CHUNK) {
             for row in
@@ -241,6 +247,7 @@ impl EventStore for MysqlStore {
         entity_type: &EntityType,
         versions: &[(EntityId, Version)],
     ) -> Result<Vec<Option<(Head, i64)>>, StoreError> {
+        let _share = self.share_of(entity_type).await?;
         newest::since(&self.pool, entity_type, versions).await
     }
 
@@ -253,6 +260,7 @@ impl EventStore for MysqlStore {
         entity_type: &EntityType,
         ids: &[EntityId],
     ) -> Result<Vec<bool>, StoreError> {
+        let _share = self.share_of(entity_type).await?;
         let mut found = HashSet::with_capacity(ids.len());
         for chunk in sorted_unique(ids).chunks(CHUNK) {
             for row in self.rows(statement::have_begun(entity_type, chunk)).await? {
@@ -268,6 +276,7 @@ impl EventStore for MysqlStore {
         id: &EntityId,
         versions: &[Version],
     ) -> Result<Vec<EventPosition>, StoreError> {
+        let _share = self.share_of(entity_type).await?;
         if versions.is_empty() {
             return Ok(Vec::new());
         }
@@ -284,6 +293,7 @@ impl EventStore for MysqlStore {
         commands: &[(EntityId, CommandId)],
         bytes_max: usize,
     ) -> Result<Vec<Option<StoredEvent>>, StoreError> {
+        let _share = self.share_of(entity_type).await?;
         let (mut found, mut bytes_left) = (HashMap::with_capacity(commands.len()), bytes_max);
         for chunk in commands.chunks(CHUNK) {
             let statement = statement::find(entity_type, chunk, self.read_mode());
@@ -308,6 +318,7 @@ impl EventStore for MysqlStore {
         bytes_max: usize,
         content: Content,
     ) -> Result<Vec<StoredEvent>, StoreError> {
+        let _share = self.share_of(entity_type).await?;
         let statement = |after, limit| statement::versions(entity_type, id, after, limit, content);
         self.in_order(statement, |event| event.version, after, limit, bytes_max).await
     }
@@ -318,6 +329,7 @@ impl EventStore for MysqlStore {
         wanted: &[(EntityId, RangeInclusive<Version>)],
         bytes_max: usize,
     ) -> Result<Vec<Vec<KeptState>>, StoreError> {
+        let _share = self.share_of(entity_type).await?;
         let mut found: HashMap<EntityId, Vec<KeptState>> = HashMap::with_capacity(wanted.len());
         let mut bytes_left = bytes_max;
         for chunk in wanted.chunks(CHUNK) {
@@ -344,6 +356,7 @@ impl EventStore for MysqlStore {
         limit: usize,
         bytes_max: usize,
     ) -> Result<(Listing, Vec<StateChain>), StoreError> {
+        let _share = self.share_of(entity_type).await?;
         Scan::new((&self.pool, &self.rows_per_id), entity_type, after, bytes_max).page(limit).await
     }
 
@@ -380,6 +393,11 @@ impl EventStore for MysqlStore {
     }
 
     async fn ends(&self, wanted: &[(Partition, u64)]) -> Result<(Vec<End>, LogNow), StoreError> {
+        // Each worker reads the end of its own partition.
+        let _share = match wanted {
+            [(partition, _)] => Some(self.share_of(&partition.entity_type).await?),
+            _ => None,
+        };
         let (mut ends, mut log) = (vec![End::default(); wanted.len()], LogNow::default());
         // Run at least one statement, to read the state of the log.
         for (number, wanted) in
@@ -431,6 +449,7 @@ impl EventStore for MysqlStore {
         limit: usize,
         bytes_max: usize,
     ) -> Result<Vec<StoredEvent>, StoreError> {
+        let _share = self.share_of(&partition.entity_type).await?;
         self.in_order(
             |after, limit| statement::read(partition, after, limit),
             |event| event.event_id,
@@ -447,6 +466,7 @@ impl EventStore for MysqlStore {
         ranges: &[(ShardId, RangeInclusive<u64>)],
         bytes_max: usize,
     ) -> Result<Vec<(ShardId, StoredEvent)>, StoreError> {
+        let _share = self.share_of(entity_type).await?;
         let statement = statement::read_ranges(entity_type, ranges);
         let read = self.pool.query_up_to(statement.as_bytes(), bytes_max).await;
         let event = |mut cells: Cells| Ok((ShardId(cells.number("shard")?), cells.event()?));

@@ -46,7 +46,7 @@ impl Group {
         }
         let has_guards = appends.iter().any(|(_, events)| Guards::of(events).is_some());
         let (mut tries_left, mut is_logged) = (APPENDS_MAX, false);
-        let mut append = Append::begin(&context.shared, appends.iter().flat_map(|it| &it.1));
+        let mut append = Append::begin(&context.shared);
         let written = Arc::new(written);
         let mut shown = self.next.take().map(|next| {
             let shown = context.latest_ahead.show(&written);

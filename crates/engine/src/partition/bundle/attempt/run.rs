@@ -250,6 +250,7 @@ impl BundleRun {
             row_bytes_max: shared.options.row_bytes_max,
             after_refusal: AfterRefusal::EndBundle,
             ended: None,
+            time_max: None,
             shape: handlers.shape(),
         };
         let Ran { outcomes, states } = handlers.run(work).await?;

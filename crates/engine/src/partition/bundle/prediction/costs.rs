@@ -36,6 +36,11 @@ impl Costs {
     pub(crate) fn share(&self, command: &RootCommand) -> usize {
         self.0.lock().get(command).map_or(usize::MAX, |count| *count.max(&1))
     }
+
+    /// How many transactions of a command take about this time.
+    pub(crate) fn within(&self, command: &RootCommand, time: Duration) -> usize {
+        (self.share(command) as f64 * time.div_duration_f64(SHARE_TIME)).ceil() as usize
+    }
 }
 
 #[cfg(test)]

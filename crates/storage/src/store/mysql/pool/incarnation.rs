@@ -144,6 +144,7 @@ impl Pool {
 
     /// Like `execute`, for a statement that creates or drops a table or view.
     pub(in crate::store::mysql) async fn alter(&self, statement: &[u8]) -> Result<u64, Failure> {
+        let _permit = self.0.alter_permits.acquire().await;
         self.run_pinned(&[statement], false, usize::MAX).await.map(most)
     }
 

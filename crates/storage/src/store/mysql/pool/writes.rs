@@ -3,6 +3,7 @@
 use super::write_permits::{Tables, WritePermit};
 use super::{Borrowed, Failure, LockWait, Mode, NOT_REUSABLE, NotConnected, Pool, QueryOutput};
 use mysql_async::prelude::Queryable;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 /// How many connections of a pool may append at once.
@@ -141,11 +142,20 @@ impl Pool {
         Ok(output)
     }
 
-    async fn write_permit(&self, tables: &Tables<'_>) -> Result<WritePermit<'_>, Failure> {
+    async fn write_permit(
+        &self,
+        tables: &Tables<'_>,
+    ) -> Result<(WritePermit<'_>, Vec<OwnedSemaphorePermit>), Failure> {
         let permit = timeout(self.0.statement_timeout, self.0.write_permits.acquire(tables)).await;
-        permit.ok().and_then(Result::ok).ok_or_else(|| {
+        let permit = permit.ok().and_then(Result::ok).ok_or_else(|| {
             Failure::NotSent(NotConnected::Other("all connections for writing are busy".into()))
-        })
+        })?;
+        // The tables are sorted, so appends cannot deadlock here.
+        let mut shares = Vec::with_capacity(tables.len());
+        for table in tables {
+            shares.push(self.share_of(table).await?);
+        }
+        Ok((permit, shares))
     }
 
     /// On Vitess, always uses the default lock wait. A session that changes settings while it

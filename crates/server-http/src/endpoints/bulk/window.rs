@@ -1,0 +1,120 @@
+//! Limits the lines that a bulk request has in flight, and paces them as background work.
+//!
+//! The lines run in steps, whose size follows the node's pace. Without clients, the steps overlap,
+//! so that the queues never run empty. With clients, a step completes before its pause. The first
+//! lines belong to no step, so a small request never pauses.
+
+use crate::protocol::Gone;
+use quokka_platform::pacing::{Background, STEP_ITEMS_MIN, Throttle};
+use quokka_storage::log::Log;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The maximum number of lines in flight.
+const LINES_MAX: usize = 4096;
+/// The maximum total size of the lines in flight. A single line may be longer.
+const BYTES_MAX: usize = 16 * 1024 * 1024;
+/// A transaction times out while it waits for others, so their first step is small.
+const FIRST_TRANSACTIONS: usize = 32;
+
+pub(super) struct Window<'l> {
+    log: &'l Log,
+    lines: Arc<Semaphore>,
+    bytes: Arc<Semaphore>,
+    /// The most lines in a step, and in flight.
+    size: usize,
+    step: Option<Step>,
+    /// How many more lines run before the first step.
+    unpaced: usize,
+    has_transactions: bool,
+}
+
+struct Step {
+    throttle: Throttle,
+    lines: usize,
+}
+
+/// Held for a line until its result is written.
+pub(super) struct Share {
+    _line: OwnedSemaphorePermit,
+    _bytes: OwnedSemaphorePermit,
+}
+
+impl<'l> Window<'l> {
+    pub(super) fn new(log: &'l Log) -> Window<'l> {
+        Window {
+            log,
+            lines: Arc::new(Semaphore::new(LINES_MAX)),
+            bytes: Arc::new(Semaphore::new(BYTES_MAX)),
+            size: if log.pacer().pace().has_clients { STEP_ITEMS_MIN } else { LINES_MAX },
+            step: None,
+            unpaced: STEP_ITEMS_MIN,
+            has_transactions: false,
+        }
+    }
+
+    /// Waits until a line of this size may run.
+    pub(super) async fn share(&mut self, bytes: usize) -> Result<Share, Gone> {
+        if self.step.as_ref().is_some_and(|it| it.lines >= self.size || it.throttle.is_over()) {
+            self.end_step().await;
+        }
+        self.until_in_flight(self.size - 1).await;
+        if self.unpaced > 0 {
+            self.unpaced -= 1;
+        } else {
+            let begin = || Step { throttle: self.log.throttle(Background::Bulk), lines: 0 };
+            self.step.get_or_insert_with(begin).lines += 1;
+        }
+        let bytes = u32::try_from(bytes.min(BYTES_MAX)).map_err(|_| Gone)?;
+        // Neither semaphore is ever closed. The wait ends when earlier lines complete, or when the
+        // whole task is dropped.
+        let _line = self.lines.clone().acquire_owned().await.map_err(|_| Gone)?;
+        let _bytes = self.bytes.clone().acquire_many_owned(bytes).await.map_err(|_| Gone)?;
+        Ok(Share { _line, _bytes })
+    }
+
+    /// Call it for each line that is a transaction.
+    pub(super) fn note_transaction(&mut self) {
+        if !std::mem::replace(&mut self.has_transactions, true) {
+            self.size = FIRST_TRANSACTIONS;
+            self.unpaced = self.unpaced.min(FIRST_TRANSACTIONS);
+        }
+    }
+
+    /// Waits until only the line that holds the newest share is in flight.
+    pub(super) async fn drain(&self) {
+        self.until_in_flight(1).await;
+    }
+
+    /// Never returns. Run it while the client sends nothing, so that the step ends with its lines.
+    pub(super) async fn idle(&mut self) {
+        self.until_in_flight(0).await;
+        self.step = None;
+        std::future::pending().await
+    }
+
+    /// Completes the last step, with its pause, which delays the client's next request.
+    pub(super) async fn finish(mut self) {
+        self.until_in_flight(0).await;
+        self.end_step().await;
+    }
+
+    async fn end_step(&mut self) {
+        let Some(Step { throttle, lines }) = self.step.take() else { return };
+        let has_clients = self.log.pacer().pace().has_clients;
+        if has_clients {
+            self.until_in_flight(0).await;
+        }
+        self.size = throttle.next_size(self.size, lines).min(LINES_MAX);
+        if has_clients {
+            throttle.pause().await;
+        }
+    }
+
+    async fn until_in_flight(&self, lines_max: usize) {
+        let free = LINES_MAX - lines_max;
+        if self.lines.available_permits() < free {
+            let _ = self.lines.acquire_many(free as u32).await;
+        }
+    }
+}
