@@ -4,9 +4,9 @@
 //! One task runs three loops. The [`Reader`] submits the lines of the body one by one, which keeps
 //! the commands of an entity in order. The [`Writer`] renders their outcomes in the same order. The
 //! [`outbox`] sends the text to the client. The [`Window`] limits the commands in flight;
-//! beyond that, reading stops and TCP or HTTP/2 flow control slows the client.
-//! Results that are ready together are sent as one chunk. Output is flushed whenever the
-//! next result is not ready, so a client may wait for a result before it sends more.
+//! beyond that, reading stops and TCP or HTTP/2 flow control slows the client. Results that are
+//! ready together are sent as one chunk. Output is flushed whenever the next result is not ready,
+//! so a client may wait for a result before it sends more.
 //!
 //! Many HTTP clients send the whole body before they read anything, so backpressure would deadlock
 //! them. If the request has a `Content-Length`, results are therefore buffered, first in memory and

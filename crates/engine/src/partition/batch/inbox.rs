@@ -30,8 +30,8 @@ pub(crate) struct Inbox {
     quarantine: Quarantine,
     /// An entity with a deferred command, and the overdue documents whose deletion that waits for.
     pub(crate) overdue_holders: Option<(EntityId, Vec<EntityId>)>,
-    /// How long the last batch took after it was gathered.
-    pub(crate) last_batch: Duration,
+    /// How long the last two batches took. The shorter one counts, so one stall changes nothing.
+    batch_times: [Duration; 2],
 }
 
 impl Inbox {
@@ -42,7 +42,7 @@ impl Inbox {
             carried: VecDeque::new(),
             quarantine: Quarantine::new(),
             overdue_holders: None,
-            last_batch: Duration::ZERO,
+            batch_times: [Duration::ZERO; 2],
         }
     }
 
@@ -199,10 +199,17 @@ impl Inbox {
         batch.add(envelope);
     }
 
+    /// Records how long a batch took since it was gathered. An outage says nothing about the next.
+    pub(crate) fn note_batch(&mut self, batch: &Batch, gathered_at: Option<Instant>) {
+        let took = gathered_at.filter(|_| batch.has_response()).map(|at| at.elapsed());
+        self.batch_times = [self.batch_times[1], took.unwrap_or_default()];
+    }
+
     /// Why a command should not start now. If it expired in its batch, the later commands of its
     /// entity would have to run again.
     fn too_late(&self, envelope: &Envelope, now: Instant) -> Option<Overload> {
-        let needed = self.last_batch.min(wait_target(self.context.shared.options.timeout));
+        let [earlier, later] = self.batch_times;
+        let needed = earlier.min(later).min(wait_target(self.context.shared.options.timeout));
         if now + needed > envelope.deadline.at() {
             return Some(Overload::TimedOutWaiting);
         }

@@ -126,6 +126,10 @@ impl Batch {
         self.verdicts.iter().any(Option::is_none)
     }
 
+    pub(crate) fn has_response(&self) -> bool {
+        self.verdicts.iter().any(|verdict| matches!(verdict, Some(Verdict::Response(..))))
+    }
+
     pub(crate) fn undecided(&self) -> Vec<usize> {
         (0..self.verdicts.len()).filter(|index| self.verdicts[*index].is_none()).collect()
     }

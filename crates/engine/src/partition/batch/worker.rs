@@ -148,7 +148,7 @@ impl Worker {
         turn.head = self.head.take();
         drop(turn);
         self.context.waits_for_storage.set(false);
-        self.inbox.last_batch = gathered_at.map_or(Duration::ZERO, |at| at.elapsed());
+        self.inbox.note_batch(&batch, gathered_at);
         self.respond_to_callers();
         if batch.has_later() {
             // The commands left over from this batch come before those that were gathered since.
