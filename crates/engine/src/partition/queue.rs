@@ -29,6 +29,7 @@ const CLAIMED: u8 = 1;
 const ABANDONED: u8 = 2;
 
 /// An entry of a queue.
+#[allow(clippy::large_enum_variant, reason = "nearly all entries are commands")]
 pub(super) enum Request {
     Command(Envelope),
     LookUp(LookUp),
