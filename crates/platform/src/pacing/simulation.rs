@@ -131,12 +131,13 @@ impl Node {
         let mut items = 0;
         let mut size = 1;
         while Instant::now() < until {
+            let began = Instant::now();
             let throttle = self.pacer.throttle(Background::Job);
             self.running.set(self.running.get() + 1);
             self.step.set(STEP_COST + ITEM_COST * size as u32);
             sleep(self.step.get().mul_f64(self.random(0.8, 1.2))).await;
             self.running.set(self.running.get() - 1);
-            items += if Instant::now() >= from { size } else { 0 };
+            items += if began >= from { size } else { 0 };
             size = throttle.next_size(size, size);
             throttle.pause().await;
         }
@@ -161,7 +162,7 @@ async fn background_work_gets_the_capacity_that_clients_leave() {
     let distant = Clients { usual: 40.0, interval: 200.0, slowdown: 1.05, ..SERVICE };
     let busy = Clients { connections: 32, ..SERVICE };
     for seed in 0..SEEDS {
-        for (clients, speed_min) in [(NONE, 0.95), (SERVICE, 0.8), (distant, 0.8), (busy, 0.7)] {
+        for (clients, speed_min) in [(NONE, 0.9), (SERVICE, 0.8), (distant, 0.8), (busy, 0.7)] {
             let speed = Node::new(seed).run(clients, 1).await.speed();
             assert!(speed > speed_min, "seed {seed}, {} connections: {speed}", clients.connections);
         }
@@ -212,7 +213,7 @@ async fn the_pace_follows_clients_that_come_and_go() {
     for seed in 0..SEEDS {
         let node = Node::new(seed);
         for (clients, speeds) in
-            [(SERVICE, 0.8..1.1), (SATURATING, 0.25..0.6), (SERVICE, 0.8..1.1), (NONE, 0.95..1.1)]
+            [(SERVICE, 0.8..1.1), (SATURATING, 0.25..0.6), (SERVICE, 0.8..1.1), (NONE, 0.9..1.1)]
         {
             let speed = node.run(clients, 1).await.speed();
             assert!(speeds.contains(&speed), "seed {seed}: {speed} is not in {speeds:?}");

@@ -131,7 +131,7 @@ async fn every_route_admits_only_authorized_callers() {
         ("POST /v1/cluster/code", ""),
         ("POST /v1/cluster/failures", ""),
         ("POST /v1/cluster/statistics", ""),
-        ("POST /v1/cluster/clients", ""),
+        ("POST /v1/cluster/impact", ""),
         ("POST /v1/cluster/gather", ""),
         ("POST /v1/cluster/link", ""),
         // No token stands in for a signature.

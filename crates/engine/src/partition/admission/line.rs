@@ -12,6 +12,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const WAIT_TARGET_MAX: Duration = Duration::from_secs(1);
+/// Unless the line is empty, an overload ends this many wait targets after the last refusal. A line
+/// that was just shortened refuses nothing until it has filled again.
+const OVERLOAD_TARGETS: u32 = 4;
 
 /// How long commands wait in an overloaded line, given their timeout.
 pub(crate) fn wait_target(timeout: Duration) -> Duration {
@@ -37,6 +40,7 @@ struct Meter {
     spacings: [Option<Duration>; 2],
     /// The first and the last of a series of refusals.
     refusals: Option<(Instant, Instant)>,
+    overloaded_until: Instant,
 }
 
 struct Period {
@@ -54,9 +58,10 @@ impl Period {
 impl Line {
     /// Starts or ends the measurements when a command arrives.
     pub(super) fn note_arrival(&mut self, is_crowded: bool, target: Duration, now: Instant) {
+        let is_empty = self.commands == 0;
         match &mut self.meter {
             Some(meter) if is_crowded => meter.crowded_at = now,
-            Some(meter) if now - meter.crowded_at > target => self.meter = None,
+            Some(meter) if meter.has_calmed(is_empty, now) => self.meter = None,
             None if is_crowded => {
                 self.meter = Some(Box::new(Meter {
                     target,
@@ -64,6 +69,7 @@ impl Line {
                     period: Period::new(now),
                     spacings: [None; 2],
                     refusals: None,
+                    overloaded_until: now,
                 }));
             }
             Some(_) | None => {}
@@ -85,8 +91,12 @@ impl Line {
 
     pub(super) fn note_refusal(&mut self, now: Instant) {
         let Some(meter) = &mut self.meter else { return };
-        let first = meter.ongoing_refusals(now).map_or(now, |(first, _)| first);
+        let ongoing = meter.refusals.filter(|(_, last)| now - *last <= meter.target / 2);
+        let first = ongoing.map_or(now, |(first, _)| first);
         meter.refusals = Some((first, now));
+        if meter.is_overloaded(now) || now - first >= meter.target / 2 {
+            meter.overloaded_until = now + meter.target * OVERLOAD_TARGETS;
+        }
     }
 
     /// Whether commands keep arriving faster than they complete.
@@ -104,11 +114,11 @@ impl Line {
 }
 
 impl Meter {
-    fn ongoing_refusals(&self, now: Instant) -> Option<(Instant, Instant)> {
-        self.refusals.filter(|(_, last)| now - *last <= self.target / 2)
+    fn has_calmed(&self, is_empty: bool, now: Instant) -> bool {
+        now - self.crowded_at > self.target && (is_empty || !self.is_overloaded(now))
     }
 
     fn is_overloaded(&self, now: Instant) -> bool {
-        self.ongoing_refusals(now).is_some_and(|(first, last)| last - first >= self.target / 2)
+        now < self.overloaded_until
     }
 }

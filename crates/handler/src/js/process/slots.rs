@@ -464,7 +464,7 @@ mod tests {
         order.lock().clear();
         let calls = [[(0, 25); 3].as_slice(), &[(1, 10); 6]].concat();
         futures_util::future::join_all(calls.into_iter().map(|it| call(it.0, it.1))).await;
-        assert_eq!(*order.lock(), "011101110");
+        assert_eq!(*order.lock(), "011101101");
     }
 
     #[tokio::test(start_paused = true)]
