@@ -12,9 +12,13 @@ mod server;
 
 use clap::Parser;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use quokka_platform::task;
 use server::Server;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until};
 
 const CODE: &str = "export const commands = {
@@ -37,7 +41,7 @@ struct Args {
     /// The storage URL.
     url: String,
     /// The iterations of the handler's loop.
-    #[arg(long, default_value_t = 100_000)]
+    #[arg(long, default_value_t = 40_000)]
     steps: usize,
     /// How long each overload lasts.
     #[arg(long, default_value_t = 16)]
@@ -50,10 +54,11 @@ struct Args {
     bench: bool,
 }
 
+/// It shares the cores with the server, and an HTTP library would take too much of them.
 #[derive(Clone)]
 struct Client {
-    http: reqwest::Client,
-    base: String,
+    idle: Arc<Mutex<Vec<TcpStream>>>,
+    address: String,
     entities: usize,
 }
 
@@ -66,15 +71,29 @@ struct Attempt {
 
 impl Client {
     async fn send(self, number: usize) -> Attempt {
-        let url = format!("{}/v1/entities/slow/e{}/work", self.base, number % self.entities);
         let began = Instant::now();
-        let status = async {
-            let response = self.http.post(url).send().await?;
-            let status = response.status().as_u16();
-            response.bytes().await.map(|_| status)
-        };
-        let status = status.await.unwrap_or(0);
+        let status = self.exchange(number % self.entities).await.unwrap_or(0);
         Attempt { status, ended: Instant::now(), latency: began.elapsed() }
+    }
+
+    async fn exchange(&self, entity: usize) -> Option<u16> {
+        let idle = self.idle.lock().pop();
+        let mut stream = match idle {
+            Some(stream) => stream,
+            None => TcpStream::connect(&self.address).await.ok()?,
+        };
+        let request = format!(
+            "POST /v1/entities/slow/e{entity}/work HTTP/1.1\r\nHost: localhost\r\n\
+             Content-Length: 0\r\n\r\n"
+        );
+        stream.write_all(request.as_bytes()).await.ok()?;
+        // Every response is a small JSON object.
+        let mut response = Vec::with_capacity(2048);
+        while !response.trim_ascii_end().ends_with(b"}") {
+            stream.read_buf(&mut response).await.ok().filter(|count| *count > 0)?;
+        }
+        self.idle.lock().push(stream);
+        str::from_utf8(response.get(9..12)?).ok()?.parse().ok()
     }
 
     /// In commands per second.
@@ -116,10 +135,11 @@ impl Client {
         let mut refusals = Vec::from_iter(with(503).map(|it| it.latency));
         refusals.sort();
         let refusal = refusals.get(refusals.len() / 2).copied().unwrap_or_default();
-        let others = attempts.len() - with(200).count() - refusals.len();
+        let unknown = with(504).count();
+        let failed = with(0).count();
         println!(
             "  {factor:2} times: at least {worst:.2} of it succeeds, the median 503 takes \
-             {refusal:.1?}, {others} get neither, normal after {recovery:.1?}"
+             {refusal:.1?}, {unknown} get 504, {failed} no response, normal after {recovery:.1?}"
         );
     }
 
@@ -138,13 +158,13 @@ async fn main() {
     std::fs::write(directory.path().join("slow.js"), code).unwrap();
     for entities in [1, 1000] {
         let server = Server::start(&args.url, &["--entities", directory.path().to_str().unwrap()]);
-        let client = Client { http: reqwest::Client::new(), base: server.url(), entities };
+        let client = Client { idle: Arc::default(), address: server.address.clone(), entities };
         // The first measurement includes the start of the handler processes.
         client.capacity().await;
         let capacity = client.capacity().await;
         println!("{entities} entities: the capacity is {capacity:.0} commands/s");
         for factor in [2.0, 5.0, 10.0] {
-            let client = Client { http: reqwest::Client::new(), ..client.clone() };
+            let client = Client { idle: Arc::default(), ..client.clone() };
             client.overload(capacity, factor, Duration::from_secs(args.seconds)).await;
         }
         let status = std::fs::read_to_string(format!("/proc/{}/status", server.process())).unwrap();

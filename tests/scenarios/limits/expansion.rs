@@ -171,8 +171,8 @@ async fn bounded_retries_of_commands_with_large_responses() {
     for id in 0..200 {
         assert_eq!(node.command("write", &format!("k{id}"), json!(1_000_000)).await.status, 200);
     }
-    // A stream has a small window right after single commands, and at its start. Only in the second
-    // one do the retries share a batch; their new responses would be tiny.
+    // Right after single commands, a stream starts with a small window. Only in the second one do
+    // all the retries share a batch; their new responses would be tiny.
     for body in [lines("k", 200), lines("new", 2000) + &lines("k", 200)] {
         let replayed = node.expect("200", stream(body)).await.body;
         assert_eq!(replayed.lines().filter(|line| line.len() > 1_000_000).count(), 200);

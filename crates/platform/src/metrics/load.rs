@@ -3,7 +3,6 @@
 use super::names::{
     BACKGROUND_LIMITED, BACKGROUND_PAUSED, BACKGROUND_SHARE, BACKGROUND_STEP, COMMANDS_SHED,
 };
-use crate::pacing::{Limit, Pace};
 use metrics::{Counter, counter, gauge};
 use quokka_core::EntityType;
 use std::time::Duration;
@@ -36,14 +35,16 @@ impl ShedCounters {
     }
 }
 
-/// Publishes the pace, and the total of the pauses of each kind of work.
-pub(crate) fn record_pace(pace: &Pace, paused: impl Iterator<Item = (&'static str, Duration)>) {
-    gauge!(BACKGROUND_SHARE).set(pace.share);
-    gauge!(BACKGROUND_STEP).set(pace.step);
-    for (limit, reason) in [(Limit::Latency, "latency"), (Limit::Throughput, "throughput")] {
-        gauge!(BACKGROUND_LIMITED, "reason" => reason).set(u8::from(pace.limit == Some(limit)));
+/// Publishes the pace of background work, and whether each reason limits it.
+pub(crate) fn record_pace(share: f64, step: Duration, limits: [(&'static str, bool); 2]) {
+    gauge!(BACKGROUND_SHARE).set(share);
+    gauge!(BACKGROUND_STEP).set(step);
+    for (reason, is_limiting) in limits {
+        gauge!(BACKGROUND_LIMITED, "reason" => reason).set(u8::from(is_limiting));
     }
-    for (work, time) in paused {
-        counter!(BACKGROUND_PAUSED, "work" => work).absolute(time.as_secs());
-    }
+}
+
+/// Publishes the total of the pauses of one kind of work.
+pub(crate) fn record_pauses(work: &'static str, total: Duration) {
+    counter!(BACKGROUND_PAUSED, "work" => work).absolute(total.as_secs());
 }

@@ -9,9 +9,9 @@ use super::impact::Impact;
 use std::time::Duration;
 
 /// Background work gets at least this share of the time, so that it ends.
-pub(super) const SHARE_MIN: f64 = 1.0 / 3.0;
+pub(super) const SHARE_MIN: f64 = 0.25;
 /// The part of their throughput that clients may lose.
-const LOST_MAX: f64 = 0.2;
+const LOST_MAX: f64 = 0.15;
 /// A loss counts only if their latency has risen by this part of the allowance.
 const ADDED_MIN: f64 = 0.05;
 /// How far the share moves towards its target at each tick, and from where it counts as 1.
@@ -30,9 +30,12 @@ const GROWTH_SAMPLES: usize = 40;
 const STEP_SHRINKING: f64 = 0.7;
 const SHRINKINGS_MAX: usize = 3;
 
-/// A step has at least this many items, because smaller statements waste the database's time.
+/// Small statements waste the database's time, and hardly shorten the waits of clients. So a step
+/// has this many items, if they take at most that multiple of its time.
+const ITEMS_ENOUGH: usize = 512;
+const ITEMS_ENOUGH_STEPS: u32 = 8;
+/// It has at least this many, unless they would take longer than that.
 pub const STEP_ITEMS_MIN: usize = 128;
-/// It has fewer only if they would take longer than this.
 const STEP_TIME_MAX: Duration = Duration::from_secs(2);
 /// The longest pause after a step.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -78,7 +81,9 @@ impl Pace {
     pub(super) fn next_size(&self, size: usize, done: usize, took: Duration) -> usize {
         let within = |time: Duration| (done as f64 * time.div_duration_f64(took)) as usize;
         let least = within(STEP_TIME_MAX).clamp(1, STEP_ITEMS_MIN);
-        within(self.step).max(least).min(size.max(1) * 2)
+        let stretched = (self.step * ITEMS_ENOUGH_STEPS).min(Pace::FULL.step);
+        let enough = within(stretched).min(ITEMS_ENOUGH);
+        within(self.step).max(enough).max(least).min(size.max(1) * 2)
     }
 }
 
@@ -155,7 +160,9 @@ mod tests {
         let pace = Pace { step: Duration::from_millis(20), ..Pace::FULL };
         for (case, size, millis, expected) in [
             ("in time", 1000, 20, 1000),
-            ("slow", 1000, 40, 500),
+            ("slow", 2000, 40, 1000),
+            ("too slow for a large batch", 1000, 80, ITEMS_ENOUGH),
+            ("slower still", 1000, 640, 250),
             ("fast", 1000, 1, 2000),
             ("no time at all", 1000, 0, 2000),
             ("a distant database", 128, 500, STEP_ITEMS_MIN),

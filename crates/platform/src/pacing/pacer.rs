@@ -1,6 +1,6 @@
 //! Records the steps of background work and the requests of clients, and makes the work pause.
 
-use super::controller::Pace;
+use super::controller::{Limit, Pace};
 use super::impact::{Activity, Impact, Sample, WINDOW};
 use crate::metrics;
 use parking_lot::Mutex;
@@ -177,7 +177,12 @@ impl Pacer {
         state.pace = pace;
         let paused = state.paused;
         drop(state);
-        metrics::record_pace(&pace, LABELS.into_iter().zip(paused));
+        let limits = [("latency", Limit::Latency), ("throughput", Limit::Throughput)];
+        let limits = limits.map(|(reason, limit)| (reason, pace.limit == Some(limit)));
+        metrics::record_pace(pace.share, pace.step, limits);
+        for (work, total) in LABELS.into_iter().zip(paused) {
+            metrics::record_pauses(work, total);
+        }
     }
 
     fn must_rest(&self) -> bool {

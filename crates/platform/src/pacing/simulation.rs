@@ -187,7 +187,7 @@ async fn saturating_clients_keep_their_throughput_and_no_worker_starves() {
             let case = format!("seed {seed}, {workers} workers");
             let kept = observed.latencies.len() as f64 / alone;
             assert!(kept > 0.7, "{case}: clients keep {kept}");
-            assert!(observed.speed() > 0.25, "{case}: speed {}", observed.speed());
+            assert!(observed.speed() > 0.15, "{case}: speed {}", observed.speed());
             assert!(observed.share_range() < 0.25, "{case}: range {}", observed.share_range());
             let (least, most) = (observed.items.iter().min(), observed.items.iter().max());
             assert!(least.unwrap() * 2 > *most.unwrap(), "{case}: {:?}", observed.items);
@@ -204,7 +204,7 @@ async fn work_that_always_hurts_still_gets_its_share() {
         let last = observed.paces.last().unwrap();
         assert!(last.share < SHARE_MIN + 0.05, "seed {seed}: {last:?}");
         assert_eq!(last.limit, Some(Limit::Latency), "seed {seed}");
-        assert!(observed.speed() > 0.2, "seed {seed}: speed {}", observed.speed());
+        assert!(observed.speed() > 0.15, "seed {seed}: speed {}", observed.speed());
     }
 }
 
@@ -213,7 +213,7 @@ async fn the_pace_follows_clients_that_come_and_go() {
     for seed in 0..SEEDS {
         let node = Node::new(seed);
         for (clients, speeds) in
-            [(SERVICE, 0.8..1.1), (SATURATING, 0.25..0.6), (SERVICE, 0.8..1.1), (NONE, 0.9..1.1)]
+            [(SERVICE, 0.8..1.1), (SATURATING, 0.15..0.6), (SERVICE, 0.8..1.1), (NONE, 0.9..1.1)]
         {
             let speed = node.run(clients, 1).await.speed();
             assert!(speeds.contains(&speed), "seed {seed}: {speed} is not in {speeds:?}");

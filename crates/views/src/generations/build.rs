@@ -412,7 +412,7 @@ impl Builder {
         }
         // A build pauses only while it is much faster than the log grows, or it would never end.
         let gained = events.saturating_sub(updater.lag().0);
-        let may_pause = updater.is_seeding() || gained > count as u64 * 3 / 4;
+        let may_pause = updater.is_seeding() || gained > count as u64 * 7 / 8;
         if let Some(throttle) = throttle.filter(|_| may_pause) {
             throttle.pause().await;
         }
