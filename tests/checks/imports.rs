@@ -12,7 +12,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         &[
             &["backoff", "clock", "opaque", "program", "proxy", "task", "text_file"],
             &["logging", "metrics", "xid"],
-            &["invariant", "supervisor", "tls"],
+            &["invariant", "pacing", "supervisor", "tls"],
             &["http_client"],
             &["access", "calls", "traces"],
             &["hooks"],
