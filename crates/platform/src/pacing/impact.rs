@@ -56,10 +56,15 @@ impl Activity {
         self.steps.is_empty()
     }
 
+    /// Whether a step overlaps a period.
+    fn overlaps(&self, from: f64, until: f64) -> bool {
+        let next = self.steps.partition_point(|step| step.end < from);
+        self.steps.get(next).is_some_and(|step| step.start <= until)
+    }
+
     /// Whether a step or its settling time overlaps a period.
     fn disturbs(&self, from: f64, until: f64) -> bool {
-        let next = self.steps.partition_point(|step| step.end + SETTLING < from);
-        self.steps.get(next).is_some_and(|step| step.start <= until)
+        self.overlaps(from - SETTLING, until)
     }
 
     /// The time since `from` that steps cover, if each is longer by `extension`.
@@ -83,9 +88,12 @@ impl Activity {
         };
         let late_from = percentile(&quiet, 99)? + self.allowance;
         let recent = disturbed.iter().filter(|it| it.ended > -TICK.as_secs_f64());
+        // After a short step, the requests of the settling time would outnumber those that met it.
+        let has_met_step = |it: &Sample| self.overlaps(it.ended - it.latency, it.ended);
+        let met = Vec::from_iter(disturbed.iter().copied().filter(has_met_step));
         Some(Impact {
             usual: Some(usual),
-            added: percentile(&disturbed, 50).map(|median| median - usual),
+            added: percentile(&met, 50).map(|median| median - usual),
             lost,
             recent: recent.clone().count(),
             late: recent.filter(|it| it.latency > late_from).count(),
