@@ -90,9 +90,7 @@ impl Inbox {
         let back = self.quarantine.ready();
         self.put_first(back);
         let options = &self.context.shared.options;
-        let handlers = self.context.handlers.load_full();
-        let chunk = handlers.map_or(usize::MAX, |handlers| handlers.commands_within(CALL_TIME));
-        let rows_max = chunk.saturating_add(prepared.batch.first_attempts.len());
+        let rows_max = self.chunk_max().saturating_add(prepared.batch.first_attempts.len());
         let rows_max = rows_max.min(options.batch_rows_max);
         let bytes_max = options.batch_bytes_max;
         let now = Instant::now();
@@ -197,6 +195,12 @@ impl Inbox {
             return;
         }
         batch.add(envelope);
+    }
+
+    /// How many commands the handlers run in one call.
+    pub(crate) fn chunk_max(&self) -> usize {
+        let handlers = self.context.handlers.load();
+        handlers.as_ref().map_or(usize::MAX, |handlers| handlers.commands_within(CALL_TIME))
     }
 
     /// Records how long a batch took since it was gathered. An outage says nothing about the next.

@@ -159,8 +159,10 @@ impl Worker {
             self.respond_to_callers();
             next.finish_running().await;
         }
-        let are_most_waiting = next.batch.first_attempts.len() < self.inbox.len();
-        if are_most_waiting && !next.is_empty() && next.can_grow(&self.context.shared.options) {
+        // With slow handlers, another call would delay finished commands by more than a commit.
+        let enough = self.inbox.len().min(self.inbox.chunk_max());
+        let is_small = next.batch.first_attempts.len() < enough;
+        if is_small && !next.is_empty() && next.can_grow(&self.context.shared.options) {
             // These arrived too late to run ahead, and the next commit would be small without them.
             self.respond_to_callers();
             self.inbox.gather(&mut next, None);
