@@ -302,8 +302,8 @@ impl Bench {
             _ => &self.server,
         };
         if matches!(case.work, Work::Load(arguments) if arguments.contains(&"--bulk")) {
-            // For a second after a single command, the server throttles bulk streams.
-            std::thread::sleep(Duration::from_secs(1));
+            // For three seconds after a single command, the server paces bulk streams.
+            std::thread::sleep(Duration::from_secs(4));
         }
         let before = self.cpu(server);
         let mut measurement = match case.work {

@@ -214,9 +214,16 @@ impl Drop for Throttle {
 }
 
 impl Throttle {
-    /// Whether the step has taken as long as it should.
+    /// Whether the step should end before it has all its items. That makes its batches smaller, so
+    /// it takes a pause that is due, or a step that is too long at any pace.
     pub fn is_over(&self) -> bool {
-        self.began.elapsed() >= self.pacer.pace().step
+        let elapsed = self.began.elapsed();
+        elapsed >= self.pacer.pace().step && (elapsed >= Pace::FULL.step || self.is_pause_due())
+    }
+
+    /// Whether [`Throttle::pause`] would wait.
+    pub fn is_pause_due(&self) -> bool {
+        self.pacer.pace().share < 1.0 || self.pacer.must_rest()
     }
 
     /// The number of items for the next step, if this one could have `size` and has `done` these.

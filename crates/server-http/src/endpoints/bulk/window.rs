@@ -1,8 +1,8 @@
 //! Limits the lines that a bulk request has in flight, and paces them as background work.
 //!
-//! The lines run in steps, whose size follows the node's pace. Without clients, the steps overlap,
-//! so that the queues never run empty. With clients, a step completes before its pause. The first
-//! lines belong to no step, so a small request never pauses.
+//! The lines run in steps, whose size follows the node's pace. The steps overlap, so that the
+//! queues never run empty, but a step completes before a pause. The first lines belong to no step,
+//! so a small request never pauses.
 
 use crate::protocol::Gone;
 use quokka_platform::pacing::{Background, STEP_ITEMS_MIN, Throttle};
@@ -101,12 +101,12 @@ impl<'l> Window<'l> {
 
     async fn end_step(&mut self) {
         let Some(Step { throttle, lines }) = self.step.take() else { return };
-        let has_clients = self.log.pacer().pace().has_clients;
-        if has_clients {
+        let is_pause_due = throttle.is_pause_due();
+        if is_pause_due {
             self.until_in_flight(0).await;
         }
         self.size = throttle.next_size(self.size, lines).min(LINES_MAX);
-        if has_clients {
+        if is_pause_due {
             throttle.pause().await;
         }
     }
