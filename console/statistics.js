@@ -106,5 +106,7 @@ function backgroundPace(gauges) {
   const reason = ["latency", "throughput"]
     .find((it) => Number(gauges[`quokka_background_limited{reason="${it}"}`]) > 0);
   const percent = Math.round(Number(gauges.quokka_background_share) * 100);
-  return reason ? `${percent}% of the time, for the clients' ${reason}` : "full speed";
+  const step = Math.round(Number(gauges.quokka_background_step_seconds) * 1000);
+  if (reason) return `${percent}% of the time, for the clients' ${reason}`;
+  return step < 1000 ? `steps of ${step} ms, for the clients' latency` : "full speed";
 }

@@ -18,6 +18,8 @@ pub enum Overload {
     Contended,
     /// The commands ahead of it take too long.
     Backlog,
+    /// The queues of the node had no memory for it.
+    NoMemory,
 }
 
 impl Overload {

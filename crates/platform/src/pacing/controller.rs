@@ -10,8 +10,8 @@ use std::time::Duration;
 
 /// Background work gets at least this share of the time, so that it ends.
 pub(super) const SHARE_MIN: f64 = 0.25;
-/// The part of their throughput that clients may lose.
-const LOST_MAX: f64 = 0.15;
+/// With an allowance of this many seconds, clients may lose half of their throughput.
+const ALLOWANCE_FOR_HALF: f64 = 0.06;
 /// A loss counts only if their latency has risen by this part of the allowance.
 const ADDED_MIN: f64 = 0.05;
 /// How far the share moves towards its target at each tick, and from where it counts as 1.
@@ -116,11 +116,12 @@ impl Controller {
     }
 
     fn adjust_share(&mut self, impacts: &[Impact]) {
+        let lost_max = self.allowance / (self.allowance + ALLOWANCE_FOR_HALF);
         let mut target = 1.0;
         for Impact { added, lost, .. } in impacts {
             let is_slower = added.is_none_or(|added| added > self.allowance * ADDED_MIN);
             let excess_latency = added.unwrap_or(0.0) / self.allowance;
-            let excess_loss = if is_slower { lost / LOST_MAX } else { 0.0 };
+            let excess_loss = if is_slower { lost / lost_max } else { 0.0 };
             for (excess, limit) in
                 [(excess_latency, Limit::Latency), (excess_loss, Limit::Throughput)]
             {

@@ -43,6 +43,7 @@ struct Node {
     pacer: Arc<Pacer>,
     /// That of the node which the clients use.
     of_clients: Arc<Pacer>,
+    allowance: Duration,
     controller: Mutex<Controller>,
     rng: Mutex<StdRng>,
     /// The number of running steps, and the length of the newest.
@@ -77,13 +78,18 @@ impl Observed {
 }
 
 impl Node {
-    /// With an odd seed, the clients use another node.
     fn new(seed: u64) -> Node {
+        Node::with_allowance(seed, ALLOWANCE)
+    }
+
+    /// With an odd seed, the clients use another node.
+    fn with_allowance(seed: u64, allowance: Duration) -> Node {
         let pacer = Arc::<Pacer>::default();
         Node {
             of_clients: if seed % 2 == 1 { Arc::default() } else { pacer.clone() },
             pacer,
-            controller: Mutex::new(Controller::new(ALLOWANCE)),
+            allowance,
+            controller: Mutex::new(Controller::new(allowance)),
             rng: Mutex::new(StdRng::seed_from_u64(seed)),
             running: Cell::new(0),
             step: Cell::default(),
@@ -148,7 +154,7 @@ impl Node {
         let mut paces = Vec::new();
         while Instant::now() < until {
             sleep(TICK).await;
-            let impact = self.of_clients.assess(&self.pacer.activity(ALLOWANCE));
+            let impact = self.of_clients.assess(&self.pacer.activity(self.allowance));
             let pace = self.controller.lock().adjust(impact.as_slice());
             self.pacer.set_pace(pace);
             paces.extend((Instant::now() >= from).then_some(pace));
@@ -193,6 +199,15 @@ async fn saturating_clients_keep_their_throughput_and_no_worker_starves() {
             assert!(least.unwrap() * 2 > *most.unwrap(), "{case}: {:?}", observed.items);
             assert!(observed.paces.iter().all(|pace| pace.limit.is_some()), "{case}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_larger_allowance_speeds_up_work_beside_saturating_clients() {
+    for seed in 0..SEEDS {
+        let usual = Node::new(seed).run(SATURATING, 1).await.speed();
+        let raised = Node::with_allowance(seed, ALLOWANCE * 10).run(SATURATING, 1).await.speed();
+        assert!(raised > usual * 2.0, "seed {seed}: {usual}, and then {raised}");
     }
 }
 

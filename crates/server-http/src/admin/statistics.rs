@@ -13,9 +13,10 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The metrics that are shown for each node.
-const GAUGES: [&str; 11] = [
+const GAUGES: [&str; 12] = [
     "quokka_queue_depth",
     "quokka_background_share",
+    "quokka_background_step_seconds",
     "quokka_background_limited{reason=\"latency\"}",
     "quokka_background_limited{reason=\"throughput\"}",
     "quokka_storage_connections",

@@ -101,7 +101,7 @@ impl Load {
             if arrival.deadline.is_some() {
                 self.shed.count(ShedReason::Memory);
             }
-            return Err(Overload::QueueFull);
+            return Err(Overload::NoMemory);
         }
         let bytes = arrival.bytes + OVERHEAD_BYTES;
         self.memory.take(bytes);

@@ -99,7 +99,10 @@ impl Ended<'_> {
             Err(CommandError::Overloaded(cause)) => match cause {
                 Overload::TimedOutWaiting => ("timeout", "it waited for other commands"),
                 Overload::TimedOutRunning => ("timeout", "it was slow, or met other writers"),
-                Overload::QueueFull | Overload::Contended | Overload::Backlog => return None,
+                Overload::QueueFull
+                | Overload::Contended
+                | Overload::Backlog
+                | Overload::NoMemory => return None,
             },
             Err(CommandError::Unavailable(outage)) => ("unavailable", outage.summary()),
             Err(CommandError::OutcomeUnknown) => ("timeout", "its outcome was unknown"),

@@ -226,6 +226,7 @@ impl Problem {
     fn overload(cause: Overload) -> Problem {
         let what = match cause {
             Overload::QueueFull => "the command queue is full",
+            Overload::NoMemory => "the command queues have reached their size limit",
             Overload::TimedOutWaiting => "the command timed out while it waited for other commands",
             Overload::TimedOutRunning => {
                 "the transaction timed out: its handlers are too slow, or it had to wait for other \
