@@ -372,7 +372,7 @@ fn find_unknown(
             (Some(_), Value::Dict(..)) if NAMED_SECTIONS.contains(&key.as_str()) => {}
             (None, _) => problems.push(problem(match nearest(&key) {
                 Some(known) => format!("unknown key; did you mean {known}?"),
-                None => "unknown key; `quokka config` lists the valid keys".into(),
+                None => "unknown key; if it was valid before, see the upgrade guide".into(),
             })),
             (Some(Value::Dict(_, known)), Value::Dict(_, settings)) => {
                 find_unknown(source, &key, settings, known, problems)

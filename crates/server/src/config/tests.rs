@@ -289,13 +289,13 @@ fn errors_name_the_key_its_source_and_the_allowed_values() {
         ),
         (
             "[storage]\ndurability = 1",
-            "storage.durability (from FILE): unknown key; `quokka config` lists the valid keys",
+            "storage.durability (from FILE): unknown key; if it was valid before, see the upgrade guide",
         ),
         ("[storage]\npol = 1", "storage.pol (from FILE): unknown key; did you mean storage.pool?"),
         ("pool = 1", "pool (from FILE): unknown key; did you mean storage.pool?"),
         (
             "[stroage]\npool = 1",
-            "stroage (from FILE): unknown key; `quokka config` lists the valid keys",
+            "stroage (from FILE): unknown key; if it was valid before, see the upgrade guide",
         ),
         (
             "storage = \"mysql://db\"",

@@ -215,7 +215,7 @@ async fn bounded_the_queues_share_the_memory_of_the_node() {
             match node.submit(&format!("e{}", number % entities), WhenFull::Refuse).await {
                 Ok(pending) => held.push(pending.answer()),
                 Err(error) => {
-                    assert!(matches!(error, CommandError::Overloaded(Overload::QueueFull)))
+                    assert!(matches!(error, CommandError::Overloaded(Overload::NoMemory)))
                 }
             }
         }
