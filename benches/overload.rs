@@ -164,7 +164,6 @@ async fn main() {
         let capacity = client.capacity().await;
         println!("{entities} entities: the capacity is {capacity:.0} commands/s");
         for factor in [2.0, 5.0, 10.0] {
-            let client = Client { idle: Arc::default(), ..client.clone() };
             client.overload(capacity, factor, Duration::from_secs(args.seconds)).await;
         }
         let status = std::fs::read_to_string(format!("/proc/{}/status", server.process())).unwrap();

@@ -19,7 +19,7 @@ use super::commit::Commit;
 use super::conflict::{ConflictLookup, Conflicted};
 use super::inbox::Inbox;
 use super::overdue_holders::HolderCheck;
-use super::run::Run;
+use super::run::{CALL_TIME, Run};
 use super::run_ahead::Prepared;
 use super::verdicts::{Batch, Verdict};
 use crate::partition::command::CommandError;
@@ -155,14 +155,18 @@ impl Worker {
             self.requeue(&mut next).await;
         }
         self.decided = Some((batch, lookups));
+        let mut are_handlers_busy = false;
         if next.is_running() {
             self.respond_to_callers();
+            let began = Instant::now();
             next.finish_running().await;
+            are_handlers_busy = began.elapsed() > CALL_TIME;
         }
-        // With slow handlers, another call would delay finished commands by more than a commit.
+        // If the handlers are slow or busy, another call would delay finished commands by more than
+        // a commit.
         let enough = self.inbox.len().min(self.inbox.chunk_max());
-        let is_small = next.batch.first_attempts.len() < enough;
-        if is_small && !next.is_empty() && next.can_grow(&self.context.shared.options) {
+        let is_small = !next.is_empty() && next.batch.first_attempts.len() < enough;
+        if is_small && !are_handlers_busy && next.can_grow(&self.context.shared.options) {
             // These arrived too late to run ahead, and the next commit would be small without them.
             self.respond_to_callers();
             self.inbox.gather(&mut next, None);
