@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Background work gets at least this share of the time, so that it ends.
 pub(super) const SHARE_MIN: f64 = 0.25;
 /// With an allowance of this many seconds, clients may lose half of their throughput.
-const ALLOWANCE_FOR_HALF: f64 = 0.04;
+const ALLOWANCE_FOR_HALF: f64 = 0.05;
 /// A loss counts only if their latency has risen by this part of the allowance.
 const ADDED_MIN: f64 = 0.05;
 /// How far the share moves towards its target at each tick, and from where it counts as 1.
