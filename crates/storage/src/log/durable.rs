@@ -98,7 +98,7 @@ impl Log {
     }
 
     /// The pacing of this node's background work.
-    pub fn pacer(&self) -> &Pacer {
+    pub fn pacer(&self) -> &Arc<Pacer> {
         &self.0.pacer
     }
 

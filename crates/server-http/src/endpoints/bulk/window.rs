@@ -3,10 +3,12 @@
 //! The lines run in steps, whose size follows the node's pace. The steps overlap, so that the
 //! queues never run empty, but a step completes before a pause. The first lines belong to no step,
 //! so a small request never pauses.
+//!
+//! A transaction times out while it waits for others. So their steps start small and never overlap:
+//! otherwise a step could end before its lines have run, and the next ones would be too large.
 
 use crate::protocol::Gone;
-use quokka_platform::pacing::{Background, STEP_ITEMS_MIN, Throttle};
-use quokka_storage::log::Log;
+use quokka_platform::pacing::{Background, Pacer, STEP_ITEMS_MIN, Throttle};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -14,11 +16,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const LINES_MAX: usize = 4096;
 /// The maximum total size of the lines in flight. A single line may be longer.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
-/// A transaction times out while it waits for others, so their first step is small.
+/// The size of the first step of transactions.
 const FIRST_TRANSACTIONS: usize = 32;
 
-pub(super) struct Window<'l> {
-    log: &'l Log,
+pub(super) struct Window<'p> {
+    pacer: &'p Arc<Pacer>,
     lines: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     /// The most lines in a step, and in flight.
@@ -40,13 +42,13 @@ pub(super) struct Share {
     _bytes: OwnedSemaphorePermit,
 }
 
-impl<'l> Window<'l> {
-    pub(super) fn new(log: &'l Log) -> Window<'l> {
+impl<'p> Window<'p> {
+    pub(super) fn new(pacer: &'p Arc<Pacer>) -> Window<'p> {
         Window {
-            log,
+            pacer,
             lines: Arc::new(Semaphore::new(LINES_MAX)),
             bytes: Arc::new(Semaphore::new(BYTES_MAX)),
-            size: if log.pacer().pace().has_clients { STEP_ITEMS_MIN } else { LINES_MAX },
+            size: if pacer.pace().has_clients { STEP_ITEMS_MIN } else { LINES_MAX },
             step: None,
             unpaced: STEP_ITEMS_MIN,
             has_transactions: false,
@@ -62,7 +64,7 @@ impl<'l> Window<'l> {
         if self.unpaced > 0 {
             self.unpaced -= 1;
         } else {
-            let begin = || Step { throttle: self.log.throttle(Background::Bulk), lines: 0 };
+            let begin = || Step { throttle: self.pacer.throttle(Background::Bulk), lines: 0 };
             self.step.get_or_insert_with(begin).lines += 1;
         }
         let bytes = u32::try_from(bytes.min(BYTES_MAX)).map_err(|_| Gone)?;
@@ -102,7 +104,7 @@ impl<'l> Window<'l> {
     async fn end_step(&mut self) {
         let Some(Step { throttle, lines }) = self.step.take() else { return };
         let is_pause_due = throttle.is_pause_due();
-        if is_pause_due {
+        if is_pause_due || self.has_transactions {
             self.until_in_flight(0).await;
         }
         self.size = throttle.next_size(self.size, lines).min(LINES_MAX);
@@ -116,5 +118,51 @@ impl<'l> Window<'l> {
         if self.lines.available_permits() < free {
             let _ = self.lines.acquire_many(free as u32).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+    use tokio::sync::mpsc;
+    use tokio::time::{Instant, sleep};
+
+    /// Sends transactions of this cost to a node that runs all waiting ones as a group. Returns the
+    /// longest time that one took, and the size of the largest group.
+    async fn run_transactions(count: usize, cost: Duration) -> (Duration, usize) {
+        let pacer = Arc::default();
+        let (sender, mut receiver) = mpsc::unbounded_channel();
+        let send = async move {
+            let mut window = Window::new(&pacer);
+            for _ in 0..count {
+                let Ok(share) = window.share(100).await else { unreachable!() };
+                window.note_transaction();
+                assert!(sender.send((Instant::now(), share)).is_ok());
+            }
+        };
+        let run = async {
+            let mut longest = Duration::ZERO;
+            let mut largest = 0;
+            let mut group = Vec::new();
+            while receiver.recv_many(&mut group, LINES_MAX).await > 0 {
+                sleep(cost * group.len() as u32).await;
+                longest = longest.max(group[0].0.elapsed());
+                largest = largest.max(group.len());
+                group.clear();
+            }
+            (longest, largest)
+        };
+        tokio::join!(send, run).1
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn transactions_wait_briefly_for_each_other_and_fast_ones_fill_the_window() {
+        for millis in [1, 10, 25, 50] {
+            let (longest, _) = run_transactions(5000, Duration::from_millis(millis)).await;
+            assert!(longest < Duration::from_millis(2500), "{millis} ms each: {longest:?}");
+        }
+        let (_, largest) = run_transactions(20_000, Duration::from_micros(50)).await;
+        assert!(largest > LINES_MAX / 2, "{largest}");
     }
 }
