@@ -1,13 +1,18 @@
 //! The schemas that operations refer to: quokka's own, and those of modules.
 
+use super::operation::{Members, serialized};
 use crate::names::{Scope, pascal};
 use crate::references;
 use jsonschema::Draft;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 /// The components of a document.
 pub(super) struct Components {
-    pub(crate) all: Value,
+    /// quokka's own components, by section and name.
+    pub(crate) own: Value,
+    /// The schemas of modules. As text, they take a fraction of the memory.
+    added: Members,
     names: Scope,
 }
 
@@ -39,15 +44,27 @@ impl Components {
         let mut schemas = read(include_str!("schemas.json"));
         schemas.extend(read(include_str!("operating.json")));
         let names = Scope::new(&schemas.keys().map(String::as_str).collect::<Vec<_>>());
-        let mut all = Value::from(read(include_str!("parameters.json")));
-        all["schemas"] = schemas.into();
-        Components { all, names }
+        let mut own = Value::from(read(include_str!("parameters.json")));
+        own["schemas"] = schemas.into();
+        Components { own, added: Members::new(), names }
+    }
+
+    /// All components, by section and name.
+    pub(super) fn into_sections(self) -> BTreeMap<String, Members> {
+        let mut sections = BTreeMap::from([("schemas".to_owned(), self.added)]);
+        for (section, components) in self.own.as_object().into_iter().flatten() {
+            let members = sections.entry(section.clone()).or_default();
+            for (name, component) in components.as_object().into_iter().flatten() {
+                members.insert(name.clone(), serialized(component));
+            }
+        }
+        sections
     }
 
     /// Adds a schema under a name derived from `words`, and returns a reference to it.
     pub(super) fn add(&mut self, words: &str, schema: Value) -> Value {
         let name = self.names.take(&pascal(words));
-        self.all["schemas"][&name] = schema;
+        self.added.insert(name.clone(), serialized(&schema));
         named(&name)
     }
 
@@ -57,7 +74,7 @@ impl Components {
         let Some(schema) = schema else { return json!({}) };
         let name = self.names.take(&pascal(words));
         let root = format!("#/components/schemas/{name}");
-        self.all["schemas"][&name] = match references::at(schema, &root, drop_invalid_annotations) {
+        let moved = match references::at(schema, &root, drop_invalid_annotations) {
             // Many tools require a component to be an object.
             Some(Value::Bool(true)) => json!({}),
             Some(Value::Bool(false)) => json!({"not": {}}),
@@ -71,13 +88,14 @@ impl Components {
                 apart
             }
         };
+        self.added.insert(name.clone(), serialized(&moved));
         named(&name)
     }
 
     /// One of quokka's own object schemas, with more specific types for some fields. It is a copy,
     /// because generators produce poor types for `allOf`.
     pub(super) fn refined<const N: usize>(&self, name: &str, members: [(&str, Value); N]) -> Value {
-        let mut schema = self.all["schemas"][name].clone();
+        let mut schema = self.own["schemas"][name].clone();
         for (member, exact) in members {
             schema["properties"][member] = exact;
         }

@@ -24,7 +24,7 @@ type Paths = BTreeMap<String, BTreeMap<String, Members>>;
 /// An OpenAPI document.
 #[derive(Debug, Serialize)]
 pub struct Document {
-    components: Value,
+    components: BTreeMap<String, Members>,
     info: Value,
     openapi: &'static str,
     paths: Paths,
@@ -51,17 +51,18 @@ pub fn document(declared: &Declared, problems: &[ProblemKind], reader: &Reader<'
     for (name, columns) in declared.written_views() {
         views::add(&mut draft, name, columns);
     }
-    let Draft { components: Components { all: mut components, .. }, operations, .. } = draft;
-    add_problems(&mut components, problems);
+    let Draft { mut components, operations, .. } = draft;
+    add_problems(&mut components.own, problems);
     let version = env!("CARGO_PKG_VERSION");
     let info = json!({"title": "quokka", "version": version, "description": INTRODUCTION});
     let mut security = None;
     if reader.shows_token {
         let description = "A token from `quokka token new`, or a JWT from your identity provider";
         let bearer = json!({"type": "http", "scheme": "bearer", "description": description});
-        components["securitySchemes"]["bearer"] = bearer;
+        components.own["securitySchemes"]["bearer"] = bearer;
         security = Some(json!([{"bearer": []}]));
     }
+    let components = components.into_sections();
     Document { components, info, openapi: "3.1.0", paths: paths(operations), security }
 }
 

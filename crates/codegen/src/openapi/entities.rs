@@ -105,7 +105,7 @@ fn add_documents(
                 .with("description", LOOKUP)
                 .parameters(&["AfterId", "Limit", "Include", "MinOfRead", "Lookup"]),
             Some(columns) => {
-                let of_views = &parts.all["schemas"]["ViewPage"];
+                let of_views = &parts.own["schemas"]["ViewPage"];
                 for member in ["groups", "scanned", "warnings"] {
                     page["properties"][member] = of_views["properties"][member].clone();
                 }
