@@ -1,6 +1,6 @@
 //! The schemas that operations refer to: quokka's own, and those of modules.
 
-use super::operation::{Members, serialized};
+use super::members::{Members, serialized};
 use crate::names::{Scope, pascal};
 use crate::references;
 use jsonschema::Draft;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 pub(super) struct Components {
     /// quokka's own components, by section and name.
     pub(crate) own: Value,
-    /// The schemas of modules. As text, they take a fraction of the memory.
+    /// The schemas of modules.
     added: Members,
     names: Scope,
 }

@@ -1,7 +1,8 @@
 //! Assembles the document: operations with unique ids, error responses, and authentication.
 
 use super::components::{Components, named};
-use super::operation::{Draft, Members, Operation, ProblemKind, Reader, serialized};
+use super::members::{Members, serialized};
+use super::operation::{Draft, Operation, ProblemKind, Reader};
 use super::{entities, fixed, views};
 use crate::Declared;
 use crate::names::Scope;

@@ -8,6 +8,7 @@ mod components;
 mod document;
 mod entities;
 mod fixed;
+mod members;
 mod operation;
 mod queries;
 #[cfg(test)]

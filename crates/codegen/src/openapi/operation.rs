@@ -1,9 +1,8 @@
 //! A builder for operations, and the list of those that the reader may access.
 
 use super::components::Components;
-use serde_json::value::{RawValue, to_raw_value};
+use super::members::{Members, serialized};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 /// The error statuses that any request may get.
 const ANYWHERE: [u16; 8] = [400, 403, 408, 414, 429, 431, 500, 503];
@@ -53,14 +52,6 @@ impl Draft<'_> {
             self.operations.push(describe(begun, &mut self.components).serialized());
         }
     }
-}
-
-/// The fields of a finished operation. As a tree of values, they would take ten times the memory.
-pub(super) type Members = BTreeMap<String, Box<RawValue>>;
-
-/// The JSON text of a value.
-pub(super) fn serialized(value: &Value) -> Box<RawValue> {
-    to_raw_value(value).expect("a JSON value can be serialized")
 }
 
 /// A method at a path.
