@@ -215,7 +215,7 @@ impl Drop for Throttle {
 
 impl Throttle {
     /// Whether the step should end before it has all its items. That makes its batches smaller, so
-    /// it takes a pause that is due, or a step that is too long at any pace.
+    /// it ends early only if a pause is due, or if it is too long at any pace.
     pub fn is_over(&self) -> bool {
         let elapsed = self.began.elapsed();
         elapsed >= self.pacer.pace().step && (elapsed >= Pace::FULL.step || self.is_pause_due())
