@@ -128,9 +128,9 @@ mod tests {
     use tokio::sync::mpsc;
     use tokio::time::{Instant, sleep};
 
-    /// Sends transactions of this cost to a node that runs all waiting ones as a group. Returns the
+    /// Sends transactions of this cost to a node that runs the waiting ones in groups. Returns the
     /// longest time that one took, and the size of the largest group.
-    async fn run_transactions(count: usize, cost: Duration) -> (Duration, usize) {
+    async fn run_transactions(count: usize, cost: Duration, group_max: usize) -> (Duration, usize) {
         let pacer = Arc::default();
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let send = async move {
@@ -145,7 +145,7 @@ mod tests {
             let mut longest = Duration::ZERO;
             let mut largest = 0;
             let mut group = Vec::new();
-            while receiver.recv_many(&mut group, LINES_MAX).await > 0 {
+            while receiver.recv_many(&mut group, group_max).await > 0 {
                 sleep(cost * group.len() as u32).await;
                 longest = longest.max(group[0].0.elapsed());
                 largest = largest.max(group.len());
@@ -159,10 +159,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn transactions_wait_briefly_for_each_other_and_fast_ones_fill_the_window() {
         for millis in [1, 10, 25, 50] {
-            let (longest, _) = run_transactions(5000, Duration::from_millis(millis)).await;
-            assert!(longest < Duration::from_millis(2500), "{millis} ms each: {longest:?}");
+            for group_max in [1, 7, 20, 31, 33, 50, LINES_MAX] {
+                let cost = Duration::from_millis(millis);
+                let (longest, _) = run_transactions(5000, cost, group_max).await;
+                let case = format!("{millis} ms each, groups of {group_max}");
+                assert!(longest < Duration::from_millis(2500), "{case}: {longest:?}");
+            }
         }
-        let (_, largest) = run_transactions(20_000, Duration::from_micros(50)).await;
+        let (_, largest) = run_transactions(20_000, Duration::from_micros(50), LINES_MAX).await;
         assert!(largest > LINES_MAX / 2, "{largest}");
     }
 }
