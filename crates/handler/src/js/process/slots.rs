@@ -18,7 +18,7 @@
 use parking_lot::Mutex;
 use quokka_core::execute::HandlerFaultKind;
 use quokka_core::{CommandName, EntityId, Failure, HandlerFault, Outcome, Work};
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -54,14 +54,14 @@ struct State {
     waiting: VecDeque<Waiting>,
     history: History,
     /// How long each account has held slots.
-    used: HashMap<Account, Duration>,
+    used: BTreeMap<Account, Duration>,
     /// The most that an account had used when it got a slot. An account that was idle continues
     /// from here, so that it cannot save up time.
     used_min: Duration,
 }
 
 /// What the time of a slot is charged to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Account {
     Module(usize),
     Transactions,
