@@ -13,7 +13,7 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const COMMIT: Duration = Duration::from_millis(500);
 const BATCH_BYTES_MAX: usize = 4000;
@@ -36,6 +36,42 @@ fn node() -> (Partitions, Arc<AtomicUsize>) {
 async fn submit(node: &Partitions, id: usize, padding: usize) -> Pending {
     let command = command("a", &id.to_string(), &format!("count {:?}", "x".repeat(padding)));
     node.submit(&account(), command, WhenFull::Refuse).await.unwrap()
+}
+
+/// Handlers whose calls wait for those of other partitions.
+struct Busy(Arc<dyn Handlers>);
+
+#[async_trait]
+impl Handlers for Busy {
+    fn description(&self) -> &Description {
+        self.0.description()
+    }
+
+    async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
+        sleep(COMMIT).await;
+        self.0.run(work).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_has_run_does_not_wait_for_busy_handlers_again() {
+    let store = MemoryStore::simulated(1, 1, NO_FAULTS);
+    *store.append_takes.lock() = COMMIT / 2;
+    let busy = Arc::new(Busy(Counter::set()[&account()].clone()));
+    let node = node_with(&store, HandlerSet::from([(account(), busy as _)]), |options| {
+        options.timeout = COMMIT * 20;
+    });
+    let add = async |id| {
+        node.submit(&account(), command("a", id, "add 1"), WhenFull::Refuse).await.unwrap()
+    };
+    let _committing = add("1").await;
+    sleep(COMMIT + COMMIT / 4).await;
+    let began = Instant::now();
+    let running_ahead = add("2").await;
+    sleep(COMMIT / 2).await;
+    let _later = [add("3").await, add("4").await];
+    running_ahead.answer().await.unwrap();
+    assert!(began.elapsed() < COMMIT * 2, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
