@@ -61,6 +61,21 @@ impl Deadline {
         Deadline { earliest: Instant::now() + timeout, extension }
     }
 
+    /// The same deadline, `margin` sooner.
+    pub(crate) fn sooner_by(&self, margin: Duration) -> Deadline {
+        let shorten =
+            |(progress, timeout): (_, Duration)| (progress, timeout.saturating_sub(margin));
+        Deadline {
+            earliest: self.earliest - margin,
+            extension: self.extension.clone().map(shorten),
+        }
+    }
+
+    /// The deadline without any extension.
+    pub(crate) fn earliest(&self) -> Instant {
+        self.earliest
+    }
+
     /// The deadline as of now. It never moves back.
     pub(crate) fn at(&self) -> Instant {
         let Some((progress, timeout)) = &self.extension else { return self.earliest };

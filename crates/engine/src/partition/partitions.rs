@@ -157,16 +157,19 @@ impl Partitions {
         if when_full == WhenFull::Refuse {
             return self.try_submit_traced(entity_type, command, when_full, timeout, kept, sampled);
         }
+        let class = Class::of(&command, when_full);
         if self.is_transaction(entity_type, &command.name) {
-            let deadline = Instant::now() + timeout;
-            while !self.0.bundles.has_room(entity_type, &command) && Instant::now() < deadline {
-                tokio::time::sleep(ROOM_POLL_INTERVAL).await;
-            }
-            let timeout = deadline.saturating_duration_since(Instant::now());
-            return self.try_submit_traced(entity_type, command, when_full, timeout, kept, sampled);
+            let deadline = Deadline::new(timeout, class, &self.0.bundles.progress);
+            let room = async {
+                while !self.0.bundles.has_room(entity_type, &command) {
+                    tokio::time::sleep(ROOM_POLL_INTERVAL).await;
+                }
+            };
+            let room = deadline.run(Duration::ZERO, room).await;
+            room.ok_or(CommandError::Overloaded(Overload::QueueFull))?;
+            return self.submit_transaction(entity_type, command, class, deadline, kept, sampled);
         }
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
-        let class = Class::of(&command, when_full);
         let deadline = Deadline::new(timeout, class, &queue.progress);
         let waits = queue.waits_for_storage.clone();
         let (mut envelope, pending) = queue::command(command, deadline, waits, kept);
@@ -198,11 +201,8 @@ impl Partitions {
     ) -> Result<Pending, CommandError> {
         let class = Class::of(&command, when_full);
         if self.is_transaction(entity_type, &command.name) {
-            let deadline = Deadline::from(Instant::now() + timeout);
-            let (mut envelope, pending) = queue::command(command, deadline, Arc::default(), kept);
-            self.trace(&mut envelope, entity_type, sampled);
-            self.0.bundles.submit_transaction(entity_type.clone(), envelope, class)?;
-            return Ok(pending);
+            let deadline = Deadline::new(timeout, class, &self.0.bundles.progress);
+            return self.submit_transaction(entity_type, command, class, deadline, kept, sampled);
         }
         let queue = self.queue_for_commands(entity_type, &command.entity_id)?;
         let deadline = Deadline::new(timeout, class, &queue.progress);
@@ -218,6 +218,21 @@ impl Partitions {
         envelope.place = Some(place);
         self.trace(&mut envelope, entity_type, sampled);
         self.enter(&queue, permit, Request::Command(envelope))?;
+        Ok(pending)
+    }
+
+    fn submit_transaction(
+        &self,
+        entity_type: &EntityType,
+        command: Command,
+        class: Class,
+        deadline: Deadline,
+        kept: HeldUntilResponse,
+        sampled: Option<Sampled>,
+    ) -> Result<Pending, CommandError> {
+        let (mut envelope, pending) = queue::command(command, deadline, Arc::default(), kept);
+        self.trace(&mut envelope, entity_type, sampled);
+        self.0.bundles.submit_transaction(entity_type.clone(), envelope, class)?;
         Ok(pending)
     }
 

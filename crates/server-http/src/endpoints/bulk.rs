@@ -284,9 +284,6 @@ impl Reader<'_> {
         let outcome = match self.prepare(line).await {
             Ok((entity_type, command)) => {
                 let is_transaction = app.partitions.is_transaction(&entity_type, &command.name);
-                if is_transaction {
-                    self.window.note_transaction();
-                }
                 if self.order.must_wait(&entity_type, &command.entity_id, is_transaction) {
                     self.is_full
                         .run_until_cancelled(self.window.drain())

@@ -7,14 +7,16 @@ use super::prediction::gathering::Gathering;
 use super::prediction::guesses::Guesses;
 use super::prediction::prefetch::Prefetcher;
 use super::queue::BundleQueue;
-use super::request::Bundle;
+use super::request::{Bundle, was_handled};
 use super::run_ahead::LatestAhead;
 use crate::partition::command::BundleResult;
+use crate::partition::deadline::Progress;
 use crate::partition::registry::Registry;
 use crate::partition::shared::Shared;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 /// The maximum number of concurrent groups. Groups that write overlap only if some are slow.
 const GROUPS_MAX: usize = 8;
@@ -29,6 +31,8 @@ pub(in crate::partition) struct BundleContext {
     pub(super) shared: Arc<Shared>,
     pub(super) registry: Arc<Registry>,
     pub(super) queue: BundleQueue,
+    /// When a bundle was last handled.
+    pub(crate) progress: Progress,
     pub(super) latest_ahead: LatestAhead,
     pub(super) blocked: BlockedPartitions,
     pub(super) callees: Callees,
@@ -56,6 +60,7 @@ impl BundleContext {
             shared,
             registry,
             queue,
+            progress: Progress::default(),
             latest_ahead,
             blocked,
             callees,
@@ -84,6 +89,9 @@ impl BundleContext {
 
     /// Sends the caller of a bundle its result.
     pub(super) fn respond(&self, bundle: &mut Bundle, result: BundleResult) {
+        if was_handled(&result) {
+            self.progress.note(Instant::now());
+        }
         bundle.respond(|name| self.registry.handlers_of(name), &self.shared.failures, result);
     }
 }

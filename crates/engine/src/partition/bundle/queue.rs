@@ -53,11 +53,11 @@ impl BundleQueue {
     /// later at any node. Returns whether the caller must start a task to serve the queue.
     pub(super) fn put(&self, bundles: Vec<Bundle>) -> bool {
         let mut waiting = self.0.lock();
-        for bundle in bundles {
+        let now = Instant::now();
+        for mut bundle in bundles {
+            bundle.waiting_since = now;
             waiting.commands += bundle.commands.len();
-            let position = waiting.bundles.partition_point(|other| {
-                (other.deadline, &other.id.0) < (bundle.deadline, &bundle.id.0)
-            });
+            let position = waiting.bundles.partition_point(|other| order(other) < order(&bundle));
             waiting.bundles.insert(position, bundle);
         }
         waiting.begin_serving()
@@ -91,11 +91,14 @@ impl BundleQueue {
 
     /// Removes the bundles that are past their deadline.
     pub(super) fn take_late(&self) -> Vec<Bundle> {
-        let (mut late, now) = (Vec::new(), Instant::now());
+        let now = Instant::now();
         let mut waiting = self.0.lock();
-        // The queue is sorted by deadline.
-        while waiting.bundles.front().is_some_and(|bundle| bundle.deadline <= now) {
-            late.extend(waiting.take_first());
+        let due = waiting.bundles.partition_point(|it| it.turn_deadline.earliest() <= now);
+        let mut late = Vec::new();
+        for position in (0..due).rev() {
+            if waiting.bundles[position].turn_deadline.at() <= now {
+                late.extend(waiting.take_at(position));
+            }
         }
         for bundle in &mut late {
             bundle.outage = bundle.outage.take().or_else(|| waiting.outage.clone());
@@ -156,7 +159,8 @@ impl BundleQueue {
                 share.iter_mut().for_each(|left| **left -= 1);
             }
             // Bundles whose callers have gone are dropped without effect.
-            let bundle = waiting.take_first().filter(|bundle| !bundle.is_abandoned());
+            let mut bundle = waiting.take_first().filter(|bundle| !bundle.is_abandoned());
+            bundle.iter_mut().for_each(Bundle::begin_turn);
             if weight.is_some() { taken.group.extend(bundle) } else { taken.alone.extend(bundle) }
         }
         skipped.into_iter().rev().for_each(|bundle| waiting.bundles.push_front(bundle));
@@ -175,8 +179,17 @@ impl Waiting {
     }
 
     fn take_first(&mut self) -> Option<Bundle> {
-        let bundle = self.bundles.pop_front()?;
+        self.take_at(0)
+    }
+
+    fn take_at(&mut self, position: usize) -> Option<Bundle> {
+        let bundle = self.bundles.remove(position)?;
         self.commands -= bundle.commands.len();
         Some(bundle)
     }
+}
+
+/// The position of a bundle in the queue, which stays the same when its deadline is extended.
+fn order(bundle: &Bundle) -> (Instant, impl Ord) {
+    (bundle.turn_deadline.earliest(), &bundle.id.0)
 }

@@ -14,6 +14,7 @@ use crate::partition::cause::{Outage, Overload};
 use crate::partition::command::{
     BundleError, BundleResult, Bundled, CommandError, CommandResult, Refusal, handler_time,
 };
+use crate::partition::deadline::Deadline;
 use crate::partition::handlers::ActiveHandlers;
 use crate::partition::queue::Envelope;
 use crate::partition::rare::Rare;
@@ -42,7 +43,12 @@ pub(super) struct Bundle {
     pub(crate) commands: Vec<Bundled>,
     /// The time that handlers see, in milliseconds since 1970. It is the same for all attempts.
     pub(crate) now: i64,
+    /// When its attempts end.
     pub(crate) deadline: Instant,
+    /// How long it waits for its turn. That is later than `deadline` only for a bulk line.
+    pub(crate) turn_deadline: Deadline,
+    /// When it last began to wait for its turn.
+    pub(crate) waiting_since: Instant,
     pub(crate) began: Instant,
     /// Whether it has been attempted.
     pub(crate) was_tried: bool,
@@ -127,7 +133,7 @@ impl Recorded {
 }
 
 impl Bundle {
-    pub(super) fn new(commands: Vec<Bundled>, limit: Duration, caller: Caller) -> Bundle {
+    pub(super) fn new(commands: Vec<Bundled>, deadline: Deadline, caller: Caller) -> Bundle {
         let began = Instant::now();
         Bundle {
             id: id::new(&commands),
@@ -135,7 +141,9 @@ impl Bundle {
                 Caller::Bundle(_) => handler_time(),
                 Caller::Transaction(envelope) => envelope.now,
             },
-            deadline: began + limit,
+            deadline: deadline.at(),
+            turn_deadline: deadline,
+            waiting_since: began,
             began,
             was_tried: false,
             lookup_first: false,
@@ -150,6 +158,12 @@ impl Bundle {
             is_transaction: matches!(caller, Caller::Transaction(_)),
             caller: Some(caller),
         }
+    }
+
+    /// Ends the wait for its turn, which does not count against the deadline of a bulk line.
+    pub(super) fn begin_turn(&mut self) {
+        let postponed = self.deadline + self.waiting_since.elapsed();
+        self.deadline = postponed.min(self.turn_deadline.at());
     }
 
     /// Returns whether its only command is the root of a transaction.
@@ -183,8 +197,7 @@ impl Bundle {
         result: BundleResult,
     ) {
         let caller = self.caller.take();
-        let was_handled = matches!(result, Ok(_) | Err(BundleError::Refused { .. }));
-        if let Some(place) = self.place.take().filter(|_| was_handled) {
+        if let Some(place) = self.place.take().filter(|_| was_handled(&result)) {
             place.complete();
         }
         let is_late =
@@ -323,6 +336,11 @@ impl Bundle {
         }
         Ok((responses, replay))
     }
+}
+
+/// Whether the handlers have decided the bundle, which counts as progress of the queue.
+pub(super) fn was_handled(result: &BundleResult) -> bool {
+    matches!(result, Ok(_) | Err(BundleError::Refused { .. }))
 }
 
 /// Converts the result of a transaction into that of its root.

@@ -14,7 +14,7 @@ use super::queue::Taken;
 use super::request::{Bundle, Caller};
 use crate::partition::cause::{AttemptError, Outage, Overload};
 use crate::partition::command::{BundleError, BundleResult, Bundled, CommandError};
-use crate::partition::deadline::Class;
+use crate::partition::deadline::{Class, Deadline};
 use crate::partition::queue::Envelope;
 use crate::partition::telemetry::trace::{Sampled, Trace};
 use quokka_core::{EntityType, Partition};
@@ -54,11 +54,11 @@ impl BundleContext {
             return Err(BundleError::Whole(CommandError::ShuttingDown));
         }
         let (caller, response) = oneshot::channel();
-        let mut bundle = Bundle::new(commands, timeout, Caller::Bundle(caller));
+        let deadline = Instant::now() + timeout;
+        let mut bundle = Bundle::new(commands, Deadline::from(deadline), Caller::Bundle(caller));
         bundle.trace = sampled.map(|sampled| {
             Trace::of_bundle(sampled, &bundle.commands, |name| self.registry.handlers_of(name))
         });
-        let deadline = bundle.deadline;
         match self.admit(&bundle.commands, Some(deadline)) {
             Ok(place) => {
                 bundle.place = place;
@@ -109,10 +109,10 @@ impl BundleContext {
         // early enough to tell the caller.
         envelope.claim();
         let timeout = envelope.deadline.at().saturating_duration_since(Instant::now());
-        let timeout = timeout - (timeout / 10).min(3 * POLL_INTERVAL);
+        let deadline = envelope.deadline.sooner_by((timeout / 10).min(3 * POLL_INTERVAL));
         let trace = envelope.trace.clone();
         let place = envelope.place.take();
-        let mut bundle = Bundle::new(root, timeout, Caller::Transaction(Box::new(envelope)));
+        let mut bundle = Bundle::new(root, deadline, Caller::Transaction(Box::new(envelope)));
         bundle.trace = trace;
         bundle.place = place;
         let expected = self.callees.expected(&bundle.root_command(), &bundle.commands[0].command);
@@ -224,10 +224,13 @@ impl BundleContext {
         self.queue.take_late().iter_mut().for_each(|bundle| self.give_up(bundle));
     }
 
-    /// Waits, and meanwhile gives up each bundle at its deadline. They are in the order of those.
+    /// Waits, and meanwhile gives up each bundle at its deadline.
     async fn back_off(&self, bundles: &mut [Bundle], mut backoff: Backoff) {
         let end = Instant::now() + backoff.next_delay();
-        for bundle in bundles.iter_mut().filter(|it| !it.has_responded() && it.deadline <= end) {
+        let is_due = |it: &&mut Bundle| !it.has_responded() && it.deadline <= end;
+        let mut due = Vec::from_iter(bundles.iter_mut().filter(is_due));
+        due.sort_by_key(|it| it.deadline);
+        for bundle in due {
             sleep_until(bundle.deadline).await;
             self.give_up(bundle);
         }
@@ -330,11 +333,13 @@ impl BundleContext {
 
     /// Waits until a bundle may run alone. Returns its permit and whether it probes a blocked
     /// partition, or `None` if the deadline passes first.
-    async fn wait_for_permit(&self, bundle: &Bundle) -> Option<(OwnedSemaphorePermit, bool)> {
+    async fn wait_for_permit(&self, bundle: &mut Bundle) -> Option<(OwnedSemaphorePermit, bool)> {
         let partitions: Vec<Partition> = self.partitions_of(bundle).collect();
         loop {
-            let permit =
-                timeout_at(bundle.deadline, self.alone.clone().acquire_owned()).await.ok()?.ok()?;
+            bundle.waiting_since = Instant::now();
+            let turn = self.alone.clone().acquire_owned();
+            let permit = bundle.turn_deadline.run(Duration::ZERO, turn).await?.ok()?;
+            bundle.begin_turn();
             match self.blocked.admit(&partitions) {
                 Admission::Free => return Some((permit, false)),
                 Admission::Probe => return Some((permit, true)),
@@ -357,7 +362,8 @@ impl BundleContext {
         let mut group = Group::new(self.clone(), vec![bundle]);
         let (mut long, mut short) = (Backoff::new(), Backoff::short());
         loop {
-            let Some((permit, is_probe)) = self.wait_for_permit(&group.bundles[FIRST]).await else {
+            let Some((permit, is_probe)) = self.wait_for_permit(&mut group.bundles[FIRST]).await
+            else {
                 return self.give_up(&mut group.bundles[FIRST]);
             };
             group.is_probe = is_probe;

@@ -3,9 +3,6 @@
 //! The lines run in steps, whose size follows the node's pace. The steps overlap, so that the
 //! queues never run empty, but a step completes before a pause. The first lines belong to no step,
 //! so a small request never pauses.
-//!
-//! A transaction times out while it waits for others. So their steps start small and never overlap:
-//! otherwise a step could end before its lines have run, and the next ones would be too large.
 
 use crate::protocol::Gone;
 use quokka_platform::pacing::{Background, Pacer, STEP_ITEMS_MIN, Throttle};
@@ -16,8 +13,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const LINES_MAX: usize = 4096;
 /// The maximum total size of the lines in flight. A single line may be longer.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The size of the first step of transactions.
-const FIRST_TRANSACTIONS: usize = 32;
 
 pub(super) struct Window<'p> {
     pacer: &'p Arc<Pacer>,
@@ -28,7 +23,6 @@ pub(super) struct Window<'p> {
     step: Option<Step>,
     /// How many more lines run before the first step.
     unpaced: usize,
-    has_transactions: bool,
 }
 
 struct Step {
@@ -51,7 +45,6 @@ impl<'p> Window<'p> {
             size: if pacer.pace().has_clients { STEP_ITEMS_MIN } else { LINES_MAX },
             step: None,
             unpaced: STEP_ITEMS_MIN,
-            has_transactions: false,
         }
     }
 
@@ -75,14 +68,6 @@ impl<'p> Window<'p> {
         Ok(Share { _line, _bytes })
     }
 
-    /// Call it for each line that is a transaction.
-    pub(super) fn note_transaction(&mut self) {
-        if !std::mem::replace(&mut self.has_transactions, true) {
-            self.size = FIRST_TRANSACTIONS;
-            self.unpaced = self.unpaced.min(FIRST_TRANSACTIONS);
-        }
-    }
-
     /// Waits until only the line that holds the newest share is in flight.
     pub(super) async fn drain(&self) {
         self.until_in_flight(1).await;
@@ -104,7 +89,7 @@ impl<'p> Window<'p> {
     async fn end_step(&mut self) {
         let Some(Step { throttle, lines }) = self.step.take() else { return };
         let is_pause_due = throttle.is_pause_due();
-        if is_pause_due || self.has_transactions {
+        if is_pause_due {
             self.until_in_flight(0).await;
         }
         self.size = throttle.next_size(self.size, lines).min(LINES_MAX);
@@ -124,49 +109,41 @@ impl<'p> Window<'p> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quokka_platform::pacing::Pace;
     use std::time::Duration;
     use tokio::sync::mpsc;
-    use tokio::time::{Instant, sleep};
+    use tokio::time::sleep;
 
-    /// Sends transactions of this cost to a node that runs the waiting ones in groups. Returns the
-    /// longest time that one took, and the size of the largest group.
-    async fn run_transactions(count: usize, cost: Duration, group_max: usize) -> (Duration, usize) {
-        let pacer = Arc::default();
+    /// Sends lines to a node that has clients, and runs 32 lines in a millisecond. Returns how often
+    /// its queue ran empty before the last line.
+    async fn count_gaps(share: f64) -> usize {
+        let pacer = Arc::<Pacer>::default();
+        let step = Duration::from_millis(20);
+        pacer.set_pace(Pace { share, step, has_clients: true, limit: None });
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let send = async move {
             let mut window = Window::new(&pacer);
-            for _ in 0..count {
+            for _ in 0..10_000 {
                 let Ok(share) = window.share(100).await else { unreachable!() };
-                window.note_transaction();
-                assert!(sender.send((Instant::now(), share)).is_ok());
+                assert!(sender.send(share).is_ok());
             }
         };
         let run = async {
-            let mut longest = Duration::ZERO;
-            let mut largest = 0;
-            let mut group = Vec::new();
-            while receiver.recv_many(&mut group, group_max).await > 0 {
-                sleep(cost * group.len() as u32).await;
-                longest = longest.max(group[0].0.elapsed());
-                largest = largest.max(group.len());
-                group.clear();
+            let mut gaps = 0;
+            let mut batch = Vec::new();
+            while receiver.recv_many(&mut batch, 32).await > 0 {
+                sleep(Duration::from_millis(1)).await;
+                gaps += usize::from(receiver.is_empty() && !receiver.is_closed());
+                batch.clear();
             }
-            (longest, largest)
+            gaps
         };
         tokio::join!(send, run).1
     }
 
     #[tokio::test(start_paused = true)]
-    async fn transactions_wait_briefly_for_each_other_and_fast_ones_fill_the_window() {
-        for millis in [1, 10, 25, 50] {
-            for group_max in [1, 7, 20, 31, 33, 50, LINES_MAX] {
-                let cost = Duration::from_millis(millis);
-                let (longest, _) = run_transactions(5000, cost, group_max).await;
-                let case = format!("{millis} ms each, groups of {group_max}");
-                assert!(longest < Duration::from_millis(2500), "{case}: {longest:?}");
-            }
-        }
-        let (_, largest) = run_transactions(20_000, Duration::from_micros(50), LINES_MAX).await;
-        assert!(largest > LINES_MAX / 2, "{largest}");
+    async fn steps_overlap_unless_a_pause_is_due() {
+        assert_eq!(count_gaps(1.0).await, 0);
+        assert!(count_gaps(0.5).await >= 10);
     }
 }

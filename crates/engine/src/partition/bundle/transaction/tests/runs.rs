@@ -40,6 +40,10 @@ impl Fixture {
 
     /// A node with an empty cache.
     fn node(&self) -> Partitions {
+        self.node_with(Duration::from_secs(600), 1000)
+    }
+
+    fn node_with(&self, timeout: Duration, queue_max: usize) -> Partitions {
         type Handler = fn(u32, &Context<'_>) -> Outcome;
         let transactions: [(&str, Handler); 7] = [
             ("get", |at, context| read(context, at)),
@@ -81,7 +85,8 @@ impl Fixture {
         let entity = entity.reads("meet", meet).uses("meet", ["account"]);
         let code = entity.build(RandomKey::of(self.store.identity())).unwrap();
         node_with(&self.store, HandlerSet::from([(account(), code)]), |options| {
-            (options.timeout, options.queue_max) = (Duration::from_secs(600), 1000);
+            options.timeout = timeout;
+            options.queue_max = queue_max;
         })
     }
 
@@ -244,6 +249,25 @@ async fn a_transaction_overtakes_a_backlog_of_slow_ones() {
         rows.iter().rev().take_while(|row| row.event.command.as_str() == "slow").count();
     assert!(overtaken >= 20, "{overtaken}");
     assert_eq!(runs, 41);
+}
+
+#[tokio::test(start_paused = true)]
+async fn bulk_transactions_wait_for_as_long_as_their_queue_moves() {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    let fixture = Fixture::new().await;
+    let node = fixture.node_with(TIMEOUT, 10_000);
+    *fixture.store.append_takes.lock() = TIMEOUT * 2 / 5;
+    let began = Instant::now();
+    let lines = |count| (0..count).map(|_| ("a".to_owned(), "count 0".to_owned()));
+    let (responses, _) = fixture.run_all(&node, lines(5000)).await;
+    assert_eq!(responses.iter().find(|it| !it.starts_with('v')), None);
+    assert!(began.elapsed() > TIMEOUT * 3 / 2, "{:?}", began.elapsed());
+
+    *fixture.store.append_takes.lock() = TIMEOUT * 60;
+    let began = Instant::now();
+    let (responses, _) = fixture.run_all(&node, lines(10)).await;
+    assert_eq!(responses.iter().find(|it| it.starts_with('v')), None);
+    assert!(began.elapsed() < TIMEOUT * 3, "{:?}", began.elapsed());
 }
 
 /// The clock stands still while a handler runs, so no timeout can start the second group.
