@@ -114,8 +114,8 @@ mod tests {
     use tokio::sync::mpsc;
     use tokio::time::sleep;
 
-    /// Sends lines to a node that has clients, and runs 32 lines in a millisecond. Returns how often
-    /// its queue ran empty before the last line.
+    /// Sends lines to a node that has clients, and runs 32 lines in a millisecond. Returns how
+    /// often its queue ran empty before the last line.
     async fn count_gaps(share: f64) -> usize {
         let pacer = Arc::<Pacer>::default();
         let step = Duration::from_millis(20);
