@@ -177,6 +177,28 @@ async fn bounded_retries_of_commands_with_large_responses() {
         let replayed = node.expect("200", stream(body)).await.body;
         assert_eq!(replayed.lines().filter(|line| line.len() > 1_000_000).count(), 200);
     }
+
+    // Without a length, nothing is buffered on disk. This client reads once all lines have run.
+    let original = lines("k", 50).replace(r#""request":1"#, r#""request":1000000"#);
+    let body = original + &lines("k", 50) + &lines("last", 1);
+    let read_late = async {
+        let chunks = futures_util::stream::iter([Ok::<_, std::io::Error>(body)]);
+        let request = patient_client().post(format!("{}/v1/commands", node.server.base));
+        let request = request.header("content-type", "application/x-ndjson");
+        let unread = request.body(reqwest::Body::wrap_stream(chunks)).send().await.unwrap();
+        let entity =
+            async || get(&client(), &node.server.base, "/v1/entities/doc/a").await.unwrap();
+        while entity().await.json()["version"] != 2201 {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        let text = unread.text().await.unwrap();
+        let large = text.lines().filter(|line| line.len() > 1_000_000);
+        let statuses =
+            large.map(|line| serde_json::from_str::<Value>(line).unwrap()["status"].take());
+        assert_eq!(Vec::from_iter(statuses), [[200; 50], [422; 50]].concat());
+        entity().await
+    };
+    node.expect("200", read_late).await;
 }
 
 #[tokio::test]

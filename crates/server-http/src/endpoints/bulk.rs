@@ -1,12 +1,12 @@
 //! `POST /v1/commands`: many commands as NDJSON, with one response line each, in order and in
 //! bounded memory.
 //!
-//! One task runs three loops. The [`Reader`] submits the lines of the body one by one, which keeps
-//! the commands of an entity in order. The [`Writer`] renders their outcomes in the same order. The
-//! [`outbox`] sends the text to the client. The [`Window`] limits the commands in flight;
-//! beyond that, reading stops and TCP or HTTP/2 flow control slows the client. Results that are
-//! ready together are sent as one chunk. Output is flushed whenever the next result is not ready,
-//! so a client may wait for a result before it sends more.
+//! One task runs four loops. The [`Reader`] submits the lines of the body one by one, which keeps
+//! the commands of an entity in order. Their [`results`] are collected, and the [`Writer`] renders
+//! them in the same order. The [`outbox`] sends the text to the client. The [`Window`] limits the
+//! commands in flight; beyond that, reading stops and TCP or HTTP/2 flow control slows the client.
+//! Results that are ready together are sent as one chunk. Output is flushed whenever the next
+//! result is not ready, so a client may wait for a result before it sends more.
 //!
 //! Many HTTP clients send the whole body before they read anything, so backpressure would deadlock
 //! them. If the request has a `Content-Length`, results are therefore buffered, first in memory and
@@ -16,12 +16,13 @@
 //! problem only if it has not read for `limits.idle_timeout`.
 //!
 //! An invalid line fails alone. If the client disconnects, the response body is dropped and the
-//! three loops with it; commands that were already submitted still run.
+//! loops with it; commands that were already submitted still run.
 
 mod idle;
 mod lines;
 mod order;
 pub(crate) mod outbox;
+mod results;
 mod window;
 
 use super::commands;
@@ -31,7 +32,6 @@ use crate::protocol::{
     Code, Gone, HttpResult, Media, Problem, RequestBody, command_response, request, streamed,
 };
 use bytes::Bytes;
-use futures_util::future::poll_immediate;
 use http_body_util::BodyExt;
 use hyper::Version as HttpVersion;
 use hyper::header::EXPECT;
@@ -40,13 +40,13 @@ use lines::{Lines, parse_line};
 pub(crate) use lines::{ParsedCommand, parse_command};
 use order::Order;
 use outbox::Outbox;
-use quokka_core::{CommandId, CommandName, EntityId, EntityType};
+use quokka_core::EntityType;
 use quokka_engine::cluster::{Pending, RequestSender};
 use quokka_engine::partition::{Command, WhenFull};
 use quokka_platform::access::Reason;
 use quokka_platform::task;
+use results::{Held, Slot, Submitted};
 use std::net::IpAddr;
-use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc::error::TryRecvError;
@@ -83,9 +83,10 @@ pub(crate) async fn run(context: Context<'_>, body: impl RequestBody) -> HttpRes
     let task = task::spawn(async move {
         let (app, shared, access, request_id) = (&shared.app, &shared, &access, &request_id);
         let context = Context { app, shared, access, parts: &head, request_id };
-        // The window bounds this channel: every slot holds a permit, except the final slot of a
+        // The window bounds these channels: every slot holds a permit, except the final slot of a
         // body that ends early.
         let (slots, waiting) = mpsc::unbounded_channel();
+        let (completed, unwritten) = mpsc::unbounded_channel();
         let (texts, made) = mpsc::channel(1);
         let (activity, is_full) = (LastActivity::now(), CancellationToken::new());
         let window = Window::new(app.partitions.log().pacer());
@@ -117,7 +118,8 @@ pub(crate) async fn run(context: Context<'_>, body: impl RequestBody) -> HttpRes
             let _ = body_read.send(());
             reader.finish().await;
         };
-        let _ = tokio::join!(read, writer.run(waiting), outbox.run(made));
+        let collect = results::collect(waiting, completed);
+        let _ = tokio::join!(read, collect, writer.run(unwritten), outbox.run(made));
     });
     let response = streamed("application/x-ndjson", sent, task);
     if parts.version == HttpVersion::HTTP_10 {
@@ -131,29 +133,8 @@ pub(crate) async fn run(context: Context<'_>, body: impl RequestBody) -> HttpRes
     Ok(response)
 }
 
-/// The pending result of one line.
-struct Slot {
-    /// The line number, starting at 1. Blank lines count.
-    line: u64,
-    outcome: Outcome,
-    /// The line's share of the [`Window`]. The final slot of a body that ends early has none.
-    _share: Option<Share>,
-}
-
-enum Outcome {
-    /// The line failed before it was submitted.
-    Failed(Problem),
-    /// Submitted.
-    Waiting(Box<Waiting>),
-}
-
-struct Waiting {
-    pending: Pending,
-    name: CommandName,
-    entity_type: EntityType,
-    entity_id: EntityId,
-    command_id: CommandId,
-}
+/// A line that was submitted, or has failed before that.
+type Outcome = Result<(Box<Submitted>, Pending), Box<Problem>>;
 
 /// Why reading the body stops.
 enum Halt {
@@ -177,7 +158,7 @@ struct Reader<'a> {
     sender: RequestSender<'a>,
     /// Used instead of `sender` for lines that get no spans.
     untraced: RequestSender<'a>,
-    slots: mpsc::UnboundedSender<Slot>,
+    slots: mpsc::UnboundedSender<Slot<Pending>>,
     window: Window<'a>,
     order: Order,
     /// When a line last made the node confirm the active release.
@@ -218,7 +199,7 @@ impl Reader<'_> {
                 }
                 Next::End => lines.finish(),
                 Next::Early(problem) => {
-                    self.respond(lines.number + 1, Outcome::Failed(problem), None);
+                    self.respond(lines.number + 1, Err(problem.into()), None);
                     return;
                 }
             };
@@ -292,14 +273,14 @@ impl Reader<'_> {
                 }
                 self.submit(entity_type, command, sender).await
             }
-            Err(problem) => Outcome::Failed(problem),
+            Err(problem) => Err(problem.into()),
         };
         if self.respond(number, outcome, Some(share)) { Ok(()) } else { Err(Halt::Gone) }
     }
 
     /// Returns false if the client has disconnected.
     fn respond(&self, line: u64, outcome: Outcome, share: Option<Share>) -> bool {
-        self.slots.send(Slot { line, outcome, _share: share }).is_ok()
+        self.slots.send(Slot { line, outcome, share }).is_ok()
     }
 
     /// Reports that this line and all later lines were not run. Then discards the rest of the body,
@@ -313,7 +294,7 @@ impl Reader<'_> {
         let detail = "earlier results were not read in time and the result buffer is full \
                       (limits.bulk_spill_max); this line and later lines were not run. Resend \
                       them in smaller requests, or read the results while sending";
-        self.respond(number, Outcome::Failed(Problem::new(Code::Overloaded, detail)), None);
+        self.respond(number, Err(Problem::new(Code::Overloaded, detail).into()), None);
         while let Next::Data(_) = self.next(&mut body).await {}
     }
 
@@ -354,16 +335,12 @@ impl Reader<'_> {
             (command.entity_id.clone(), command.command_id.clone(), command.name.clone());
         let router = self.context.app.cluster.router();
         match router.submit(&entity_type, command, WhenFull::Wait, sender).await {
-            Ok(pending) => Outcome::Waiting(Box::new(Waiting {
-                pending,
-                name,
-                entity_type,
-                entity_id,
-                command_id,
-            })),
+            Ok(pending) => {
+                Ok((Box::new(Submitted { name, entity_type, entity_id, command_id }), pending))
+            }
             Err(error) => {
                 let key = (&entity_type, &entity_id, &command_id);
-                Outcome::Failed(commands::failed_by_name(self.context, error, key, name.as_str()))
+                Err(commands::failed_by_name(self.context, error, key, name.as_str()).into())
             }
         }
     }
@@ -377,9 +354,9 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     /// Ends when all results are written, or when the client disconnects.
-    async fn run(mut self, mut slots: mpsc::UnboundedReceiver<Slot>) -> Result<(), Gone> {
+    async fn run(mut self, mut slots: mpsc::UnboundedReceiver<Slot<Held>>) -> Result<(), Gone> {
         loop {
-            let Slot { line, outcome, _share } = match slots.try_recv() {
+            let Slot { line, outcome, share: _share } = match slots.try_recv() {
                 Ok(slot) => slot,
                 Err(TryRecvError::Disconnected) => return self.flush().await,
                 Err(TryRecvError::Empty) => {
@@ -389,8 +366,8 @@ impl Writer<'_> {
                 }
             };
             match outcome {
-                Outcome::Failed(problem) => self.write_problem(problem, line),
-                Outcome::Waiting(waiting) => self.respond(*waiting, line).await?,
+                Ok((command, held)) => self.respond(*command, held, line).await,
+                Err(problem) => self.write_problem(*problem, line),
             }
             if self.buffer.len() >= CHUNK_BYTES {
                 self.flush().await?;
@@ -398,18 +375,11 @@ impl Writer<'_> {
         }
     }
 
-    async fn respond(&mut self, waiting: Waiting, line: u64) -> Result<(), Gone> {
+    async fn respond(&mut self, command: Submitted, held: Held, line: u64) {
         let Context { app, access, request_id, .. } = self.context;
-        let Waiting { pending, name, entity_type, entity_id, command_id } = waiting;
-        let mut response = pin!(pending.answer());
-        let handled = match poll_immediate(response.as_mut()).await {
-            Some(handled) => handled,
-            None => {
-                self.flush().await?;
-                response.await
-            }
-        };
-        match handled.result.and_then(|found| commands::may_see(access, found)) {
+        let Submitted { name, entity_type, entity_id, command_id } = command;
+        let result = held.take(app.partitions.log()).await;
+        match result.and_then(|found| commands::may_see(access, found)) {
             Ok((response, replay)) => {
                 let log = app.partitions.log().identity();
                 commands::wait_for_sync_views(app, &response).await;
@@ -430,7 +400,6 @@ impl Writer<'_> {
                 );
             }
         }
-        Ok(())
     }
 
     fn write_problem(&mut self, problem: Problem, line: u64) {
