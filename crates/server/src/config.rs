@@ -29,7 +29,7 @@ pub use units::{Secret, Size, StorageUrl};
 
 use quokka_platform::access::settings::Auth;
 use quokka_platform::logging;
-use quokka_views::query::scan::ROWS_DEFAULT_MAX;
+use quokka_views::query::scan::ScanLimits;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -176,6 +176,9 @@ pub struct Entities {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Views {
+    /// How long a query without a suitable index may scan.
+    #[serde(with = "humantime_serde")]
+    pub scan_timeout: Duration,
     /// The most documents or rows that a query without a suitable index examines.
     pub scan_max: usize,
     /// The most queries that run concurrently. If unset, it follows the cores and the pool.
@@ -524,7 +527,8 @@ impl Default for Config {
             },
             entities: Entities::default(),
             views: Views {
-                scan_max: ROWS_DEFAULT_MAX,
+                scan_timeout: ScanLimits::default().timeout,
+                scan_max: ScanLimits::default().rows_max,
                 queries_max: None,
                 path: None,
                 poll: Duration::from_millis(100),

@@ -6,11 +6,12 @@
 
 use crate::collection::columns::unfit_value;
 use crate::collection::dependence::Dependence;
-use crate::collection::documents::{self, STATE};
+use crate::collection::documents;
 use crate::definition::value::Value;
 use crate::query::branches::Planner;
 use crate::query::fields::Fields;
 use crate::query::predicate::{Conjunction, Predicate};
+use crate::query::scan::SORTED_MAX;
 use crate::query::unfit::{dependence, unfit_index};
 use crate::sink::database::{Statements, in_snapshot};
 use crate::sink::query::{Branch, Field, Query, Test};
@@ -62,9 +63,7 @@ async fn read_page(
         return Ok(None);
     }
     let Some(sink) = view.sink.among(branches) else { return Ok(None) };
-    let state = view.definition.column(STATE);
-    let fetch = state.map_or(Fetch::Values, |(column, _)| Fetch::ValuesExcept(column));
-    sink.find(query, fetch).await.map(Some)
+    sink.find(query, Fetch::Only(0)).await.map(Some)
 }
 
 impl Views {
@@ -91,9 +90,8 @@ impl Views {
             let mut ids = BTreeSet::new();
             ids.extend(catalog.unapplied_ids(&view.name, view.generation, &range).await?);
             let Some(sink) = view.sink.among(plan.branches.clone()) else { return Ok(None) };
-            // Each page would sort the rest again, so the time would grow with their square.
             let needs_sort = !plan.is_ordered || plan.order.iter().any(|it| it.field != Field::Key);
-            if needs_sort && range.after.is_empty() && self.exceeds_scan_max(&*sink).await? {
+            if needs_sort && range.after.is_empty() && self.has_too_many_to_sort(&*sink).await? {
                 return Ok(None);
             }
             let dependence = dependence::of_filter(fields, &widened);
@@ -112,8 +110,8 @@ impl Views {
         })
     }
 
-    async fn exceeds_scan_max(&self, sink: &dyn Sink) -> Result<bool, SinkError> {
-        let mut query = Query::all_by_key(self.0.parts.scan_max.max(1));
+    async fn has_too_many_to_sort(&self, sink: &dyn Sink) -> Result<bool, SinkError> {
+        let mut query = Query::all_by_key(self.0.parts.scan_limits.rows_max.min(SORTED_MAX));
         query.plan.order.clear();
         Ok(sink.cursor_after(&query).await?.is_some())
     }

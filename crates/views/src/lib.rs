@@ -47,7 +47,7 @@ pub use generations::removal::DropError;
 pub use generations::versions::Arrival;
 pub use job_filters::{JobIndexes, job_filter};
 pub use owners::{Owners, ProgressRequest, ProgressSubject};
-pub use query::slots::{Reads, default_queries_max};
+pub use query::slots::{QuerySlot, Reads, default_queries_max};
 pub use readiness::{Epoch, Readiness};
 pub use rows::journal::{Changes, ChangesRequest};
 pub use updating::erase::Generations;

@@ -5,7 +5,7 @@ use super::code::migrations::Migrations;
 use super::code::module::Module;
 use super::definition::{DATABASE, Definition};
 use super::owners::{Owners, ProgressRequest, ProgressSubject};
-use super::query::scan::Budget;
+use super::query::scan::{Budget, ScanLimits};
 use super::query::slots::{QuerySlot, QuerySlots, Reads};
 use super::sink::database::Database;
 use super::sink::{Sink, SinkError, SinkFactory};
@@ -51,8 +51,8 @@ pub struct Parts {
     pub sinks: Sinks,
     /// Options for running view modules that other nodes have stored.
     pub js: js::Options,
-    /// The most rows that a scan reads.
-    pub scan_max: usize,
+    /// How much a scan may read.
+    pub scan_limits: ScanLimits,
     /// The most queries that run concurrently.
     pub queries_max: usize,
     /// How often the log is polled, at least, once there are views.
@@ -207,14 +207,14 @@ impl Views {
         self.0.live.load_full()
     }
 
-    /// The budget of one query.
-    pub fn budget(&self) -> Budget {
+    /// The budget of one query, which holds this slot.
+    pub fn budget(&self, slot: Option<&QuerySlot>) -> Budget {
         let partitions = Some(self.0.parts.partitions.clone());
-        Budget::new(self.0.parts.scan_max.max(1), partitions)
+        Budget::new(self.0.parts.scan_limits, partitions, slot.cloned())
     }
 
     /// Waits for a query slot. Returns `None` on timeout.
-    pub async fn query_slot(&self, reads: Reads) -> Option<QuerySlot<'_>> {
+    pub async fn query_slot(&self, reads: Reads) -> Option<QuerySlot> {
         self.0.queries.take(reads).await
     }
 }

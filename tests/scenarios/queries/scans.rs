@@ -47,8 +47,99 @@ async fn budget(db: TestDb) {
     }
 }
 
+on_each_engine!(a_scan_reads_all_pages_of_every_kind_of_source, many_pages);
+async fn many_pages(db: TestDb) {
+    const COUNT: usize = 4000;
+    let query = "columns: { shop: 'string', odd: 'integer' }, indexes: [['shop'], ['odd']]";
+    let code = items(&format!("export const query = {{ {query} }};"));
+    let uncopied = format!("export const query = {{ {query}, copy: false }};");
+    code.write("entities/uncopied.js", &collection(&uncopied));
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    let puts = numbered(COUNT).map(|(id, state)| line(&format!("uncopied/{id}/put"), "", state));
+    assert!(node.stream(puts).await.iter().all(|response| response["status"] == 200));
+    node.put_items(numbered(COUNT)).await;
+    type Matches = fn(&usize) -> bool;
+    let filters: [(Value, Matches); 4] = [
+        (json!({"n": {"$gt": 7}}), |n| *n > 7),
+        (json!({"odd": 1, "n": {"$gt": 7}}), |n| n % 2 == 1 && *n > 7),
+        (json!({"shop": {"$gt": "s0"}, "n": {"$ne": 1}}), |n| n % 4 > 0 && *n != 1),
+        (json!({"$or": [{"shop": {"$gt": "s2"}}, {"odd": {"$lt": 1}}]}), |n| n % 4 != 1),
+    ];
+    for name in ["item", "uncopied"] {
+        for (filter, matches) in &filters {
+            let expected = Vec::from_iter((0..COUNT).filter(matches));
+            let top = json!({
+                "type": name, "where": filter, "order": "-n", "limit": 1, "total": true,
+                "facets": ["shop"],
+            });
+            let top = node.find(top).await;
+            assert_eq!(top["entities"][0]["state"]["n"], expected[expected.len() - 1], "{filter}");
+            assert_eq!(top["total"], expected.len(), "{filter}");
+            let sum = node.find(json!({"type": name, "where": filter, "sum": "n"})).await;
+            assert_eq!(sum["groups"][0]["sum"]["n"], expected.iter().sum::<usize>(), "{filter}");
+        }
+        // The page is full while the next candidates are being read, and the total needs the snapshot.
+        let filter = json!({"n": {"$gte": 700}});
+        let page =
+            node.find(json!({"type": name, "where": filter, "limit": 2, "total": true})).await;
+        assert_eq!(ids(page["entities"].as_array().unwrap()), ["i0700", "i0701"]);
+        assert_eq!(page["total"], COUNT - 700);
+    }
+}
+
 #[tokio::test]
-async fn bounded_scans_of_large_documents_stop_at_their_bytes() {
+async fn bounded_scans_stop_at_their_timeout() {
+    let (db, code) = (TestDb::sqlite().unwrap(), items("export const query = {};"));
+    let server = code.on(&db).set("views.scan_timeout", "1ms").start();
+    let node = Api::at(&server.base);
+    node.put_items(numbered(5000)).await;
+    let refused = node.get("entities/item?order=-n").await;
+    has(&refused, 400, "for more than 1ms (views.scan_timeout): add ");
+    let first = node.get("entities/item?n=4999").await.json();
+    assert!(first["entities"] == json!([]) && first["next"].is_string(), "{first}");
+    assert_eq!(
+        ids(&node.pages("entities/item?n[in]=0,2500,4999").await),
+        ["i0000", "i2500", "i4999"]
+    );
+}
+
+#[tokio::test]
+async fn bounded_groups_that_exceed_their_memory_are_computed_in_ranges() {
+    const GROUPS: usize = 50;
+    let (db, code) = (TestDb::sqlite().unwrap(), items("export const query = {};"));
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    // Each group has two documents, and the order of the groups is not that of the ids.
+    let item = |n: usize| {
+        let group = n * 7 % GROUPS;
+        let text = format!("{group:02}{}", "x".repeat(700_000));
+        (format!("i{n:03}"), json!({"text": text, "group": group, "odd": group % 2}))
+    };
+    node.put_items((0..2 * GROUPS).map(item)).await;
+    let ascending = Vec::from_iter(0..GROUPS);
+    let descending = Vec::from_iter((0..GROUPS).rev());
+    let mut odd_first = ascending.clone();
+    odd_first.sort_by_key(|group| group % 2 == 0);
+    for (order, expected) in
+        [("text", ascending), ("-sum.group", descending), ("-odd,text", odd_first)]
+    {
+        let groups =
+            node.pages(&format!("entities/item?by=text,odd&count&sum=group&order={order}")).await;
+        let summary = |it: &Value| {
+            json!([it["text"].as_str().unwrap()[..2], it["odd"], it["count"], it["sum"]["group"]])
+        };
+        let of_group = |group: usize| json!([format!("{group:02}"), group % 2, 2, 2 * group]);
+        assert_eq!(
+            Vec::from_iter(groups.iter().map(summary)),
+            Vec::from_iter(expected.into_iter().map(of_group)),
+            "{order}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn bounded_pages_of_large_documents_stop_at_their_bytes() {
     let (db, code) = (TestDb::sqlite().unwrap(), items("export const query = {};"));
     let server = code.on(&db).start();
     let node = Api::at(&server.base);
@@ -65,12 +156,12 @@ async fn bounded_scans_of_large_documents_stop_at_their_bytes() {
     found.sort_unstable();
     assert_eq!(found, (0..20).map(|n| large(n).0).collect::<Vec<_>>());
     node.put_items((20..40).map(large)).await;
-    has(&node.get("entities/item?sum=n").await, 400, "32 MiB");
-    has(&node.get("entities/item?n=99").await, 200, r#""scanned":33"#);
+    has(&node.get("entities/item?sum=n").await, 200, r#"{"sum":{"n":780}}"#);
+    has(&node.get("entities/item?n=99").await, 200, r#""next":null,"scanned":40"#);
 }
 
 #[tokio::test]
-async fn bounded_scans_count_each_copy_of_nested_fields() {
+async fn bounded_scans_limit_the_copies_of_nested_fields() {
     let (db, code) = (TestDb::sqlite().unwrap(), items("export const query = {};"));
     let server = code.on(&db).start();
     let node = Api::at(&server.base);
@@ -85,9 +176,10 @@ async fn bounded_scans_count_each_copy_of_nested_fields() {
         r#"{"count":5}"#,
     );
     let sorted = format!("entities/item?limit=1&order={}", paths.join(","));
-    has(&node.get(&format!("{sorted}&key[lt]=i4")).await, 200, r#""scanned":4"#);
-    node.put_items([("i5".into(), nested)]).await;
-    has(&node.get(&sorted).await, 400, "32 MiB");
+    has(&node.get(&sorted).await, 200, r#""scanned":5"#);
+    let larger = (0..9).fold(json!("x".repeat(1_100_000)), |inner, _| json!({"a": inner}));
+    node.put_items([("i5".into(), larger)]).await;
+    has(&node.get(&sorted).await, 400, "exceed 8 MiB in one document");
 }
 
 #[tokio::test]

@@ -125,7 +125,7 @@ pub(crate) async fn start_for(auth: &Auth) -> Server {
     let js = js::Options::new(RandomKey::of(&LogIdentity::new([7; 32])));
     let views = quokka_views::Parts {
         queries_max: 4,
-        scan_max: quokka_views::query::scan::ROWS_DEFAULT_MAX,
+        scan_limits: Default::default(),
         poll: Duration::MAX,
         store: store.clone(),
         tail: feed.tail().clone(),

@@ -16,6 +16,7 @@ use quokka_platform::tls::Connector;
 use quokka_server_http as http;
 use quokka_storage::store::owner::Owner;
 use quokka_storage::store::{self, OpenError, Store};
+use quokka_views::query::scan::ScanLimits;
 use quokka_views::{Changes, ChangesRequest, Sinks};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -69,7 +70,10 @@ pub(super) fn view_parts(
         owners: Arc::new(ViewOwners { cluster: cluster.clone() }),
         sinks,
         js: options.clone(),
-        scan_max: config.views.scan_max,
+        scan_limits: ScanLimits {
+            timeout: config.views.scan_timeout,
+            rows_max: config.views.scan_max,
+        },
         queries_max: config.queries_max(),
         poll: config.views.poll,
     }

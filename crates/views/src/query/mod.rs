@@ -1,4 +1,4 @@
-//! Runs a query: compiles it, resolves its fields, and uses an index of the sink or a bounded scan.
+//! Runs a query: compiles it, resolves its fields, and uses an index of the sink or a scan.
 //!
 //! The queries that a sink runs, and the choice of their index, are in [`crate::sink::query`].
 

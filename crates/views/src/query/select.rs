@@ -1,4 +1,4 @@
-//! Runs a query: in the sink if it can serve all of it, and otherwise as a bounded scan.
+//! Runs a query: in the sink if it can serve all of it, and otherwise as a scan.
 //!
 //! A query of a type first assumes that all values fit their columns, and checks that together with
 //! its first read. If they do not, `unfit` runs it, by the plan that `fallback` chooses.

@@ -1,12 +1,18 @@
 //! Limits concurrent queries. Queries that may read many rows get at most half of the slots, so
-//! that they cannot starve the others.
+//! that they cannot starve the others. A scan that takes long moves to a slot of another kind, so
+//! that it does not starve those.
 
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::timeout;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
 
 /// How long a query waits for a slot.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// A scan tries to move after the first of these times, and stops if it could not by the second.
+const LONG_AFTER: Duration = Duration::from_secs(1);
+const SHORT_MAX: Duration = Duration::from_secs(4);
 
 /// How much a query may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -19,14 +25,23 @@ pub enum Reads {
 
 /// The query slots of a node.
 pub(crate) struct QuerySlots {
-    all: Semaphore,
-    large: Semaphore,
+    all: Arc<Semaphore>,
+    large: Arc<Semaphore>,
+    /// For long scans, in addition to the others.
+    long: Arc<Semaphore>,
 }
 
-/// A query slot, held until it is dropped.
-pub struct QuerySlot<'p> {
-    _permit: SemaphorePermit<'p>,
-    _among_large: Option<SemaphorePermit<'p>>,
+/// A query slot, held until it and its clones are dropped.
+#[derive(Clone)]
+pub struct QuerySlot {
+    permits: Arc<Mutex<Permits>>,
+    long: Arc<Semaphore>,
+    since: Instant,
+}
+
+enum Permits {
+    Short { _among_all: OwnedSemaphorePermit, _among_large: Option<OwnedSemaphorePermit> },
+    Long { _permit: OwnedSemaphorePermit },
 }
 
 /// The default of `views.queries_max`. It leaves half of the pool's connections to commands.
@@ -36,19 +51,36 @@ pub fn default_queries_max(cores: usize, pool: usize) -> usize {
 
 impl QuerySlots {
     pub(crate) fn new(count: usize) -> QuerySlots {
-        QuerySlots { all: Semaphore::new(count), large: Semaphore::new((count / 2).max(1)) }
+        let half = || Arc::new(Semaphore::new((count / 2).max(1)));
+        QuerySlots { all: Arc::new(Semaphore::new(count)), large: half(), long: half() }
     }
 
     /// Waits for a slot. Returns `None` on timeout.
-    pub(crate) async fn take(&self, reads: Reads) -> Option<QuerySlot<'_>> {
+    pub(crate) async fn take(&self, reads: Reads) -> Option<QuerySlot> {
         let take = async {
-            let among_large = match reads {
+            let _among_large = match reads {
                 Reads::Page => None,
-                Reads::Many => Some(self.large.acquire().await.ok()?),
+                Reads::Many => Some(self.large.clone().acquire_owned().await.ok()?),
             };
-            Some(QuerySlot { _permit: self.all.acquire().await.ok()?, _among_large: among_large })
+            let _among_all = self.all.clone().acquire_owned().await.ok()?;
+            Some(Permits::Short { _among_all, _among_large })
         };
-        timeout(WAIT_MAX, take).await.ok()?
+        let permits = Arc::new(Mutex::new(timeout(WAIT_MAX, take).await.ok()??));
+        Some(QuerySlot { permits, long: self.long.clone(), since: Instant::now() })
+    }
+}
+
+impl QuerySlot {
+    /// Returns whether its scan may continue.
+    pub(crate) fn extend(&self) -> bool {
+        let held = self.since.elapsed();
+        let mut permits = self.permits.lock();
+        if held < LONG_AFTER || matches!(*permits, Permits::Long { .. }) {
+            return true;
+        }
+        let Ok(_permit) = self.long.clone().try_acquire_owned() else { return held < SHORT_MAX };
+        *permits = Permits::Long { _permit };
+        true
     }
 }
 
@@ -82,6 +114,24 @@ mod tests {
             taken.extend(slot);
         }
         taken.remove(0);
+        assert!(slots.take(Reads::Many).await.is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_scans_make_way_for_short_ones() {
+        let slots = QuerySlots::new(2);
+        let first = slots.take(Reads::Many).await.unwrap();
+        tokio::time::sleep(LONG_AFTER).await;
+        assert!(first.extend());
+
+        let second = slots.take(Reads::Many).await.unwrap();
+        tokio::time::sleep(LONG_AFTER).await;
+        assert!(second.extend());
+        tokio::time::sleep(SHORT_MAX).await;
+        assert!(first.extend() && !second.extend());
+
+        drop(first);
+        assert!(second.extend());
         assert!(slots.take(Reads::Many).await.is_some());
     }
 }

@@ -18,10 +18,10 @@ use super::narrow;
 use super::predicate::{Conjunction, Predicate};
 use super::route::{Method, Route, Selection};
 use super::scan::plan::Source;
-use super::scan::{Budget, Scan};
+use super::scan::{Budget, SORTED_MAX, Scan};
 use crate::collection::columns::{unfit_of, unfit_value};
 use crate::collection::dependence::Dependence;
-use crate::collection::documents::{ELEMENTS, STATE, UNFIT};
+use crate::collection::documents::{ELEMENTS, UNFIT};
 use crate::definition::value::Value;
 use crate::definition::{ColumnSet, Definition};
 use crate::rows::merge::Document;
@@ -70,10 +70,7 @@ impl UnfitRows {
         sink: &dyn Sink,
         visible: &[(Field, Test)],
     ) -> Result<Vec<ColumnSet>, SinkError> {
-        let fetch = match definition.column(STATE) {
-            Some((column, _)) => Fetch::ValuesExcept(column),
-            None => Fetch::Values,
-        };
+        let fetch = Fetch::Only(definition.column(UNFIT).map_or(0, |(column, _)| 1 << column));
         let mut found = Vec::new();
         let mut left = self.sets.clone();
         while !left.is_empty() {
@@ -220,7 +217,7 @@ impl Merge<'_> {
 
     /// The steps in which the candidates of two sources are counted.
     pub(super) fn count_limits(&self) -> [usize; 2] {
-        let rows_max = self.budget.rows_max();
+        let rows_max = self.budget.rows_max().min(SORTED_MAX);
         [(rows_max / 100).max(1), (rows_max / 10).max(1)]
     }
 

@@ -31,6 +31,9 @@ pub enum SinkError {
     /// query, but not on the page.
     #[error("{0}")]
     OverBudget(String),
+    /// A long scan had to make way for other queries. A retry may succeed.
+    #[error("{0}")]
+    Busy(String),
     /// The result exceeds the size limit for one read.
     #[error("the result is too large: request fewer rows at once")]
     TooLarge,
@@ -112,8 +115,9 @@ pub enum Fetch {
     All,
     /// Only the values.
     Values,
-    /// Only the values, and null may replace the one in this column.
-    ValuesExcept(usize),
+    /// Only the values of these columns, and of those that the rows are sorted by. Null may replace
+    /// the others.
+    Only(ColumnSet),
 }
 
 /// Rows that were looked up by key.

@@ -231,7 +231,7 @@ impl Database {
         let mut all = Statement::select();
         all.from(name(&self.table)).column(KEY);
         for (at, column) in self.columns.iter().enumerate() {
-            let is_unused = fetch == Fetch::ValuesExcept(at);
+            let is_unused = matches!(fetch, Fetch::Only(used) if used >> at & 1 == 0);
             all.expr(if is_unused { Expr::cust("NULL") } else { Expr::col(name(column)) });
         }
         if fetch == Fetch::All {

@@ -16,6 +16,7 @@ use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use quokka_core::csv::{self, METADATA, OTHER};
 use quokka_core::json_text;
 use quokka_platform::access::Access;
+use quokka_views::QuerySlot;
 use quokka_views::collection::documents;
 use quokka_views::collection::paths::key_at;
 use quokka_views::definition::KEY;
@@ -62,7 +63,8 @@ pub(super) async fn export(context: Context<'_>, page: Page) -> HttpResult {
     let mut export = Export { after: page.start(&app.identity)?, page, left, columns: None };
     // Later pages take no slot, because those who hold the slots may be waiting for a snapshot.
     let slot = app.views.query_slot(export.page.reads()).await.ok_or_else(too_many_queries)?;
-    let (first, snapshot) = Snapshot::begin(Statements::Several, || export.read(shared)).await?;
+    let read = || export.read(shared, Some(&slot));
+    let (first, snapshot) = Snapshot::begin(Statements::Several, read).await?;
     let warnings = warnings_header(&first.warnings);
     let text = export.advance(first).await;
     drop(slot);
@@ -129,7 +131,7 @@ impl Download {
         let too_slow = |_: TooSlow| abort("its client reads too slowly (limits.csv_spill_max)");
         while export.after.is_some() {
             spool.push(text.into()).await.map_err(too_slow)?;
-            let page = snapshot.read(|| export.read(shared)).await;
+            let page = snapshot.read(|| export.read(shared, None)).await;
             let page = page.map_err(|problem| abort(problem.detail()))?;
             text = export.advance(page).await;
         }
@@ -201,8 +203,8 @@ impl DecimalBy {
 
 impl Export {
     /// Reads the next page.
-    async fn read(&self, shared: &Shared) -> Result<Outcome, Problem> {
-        let budget = shared.app.views.budget();
+    async fn read(&self, shared: &Shared, slot: Option<&QuerySlot>) -> Result<Outcome, Problem> {
+        let budget = shared.app.views.budget(slot);
         self.page.complete(self.after.clone(), self.left.min(PAGE), budget).await
     }
 

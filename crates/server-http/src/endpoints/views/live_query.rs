@@ -246,7 +246,7 @@ impl LiveQuery {
                 }
                 Purpose::Update => None,
             };
-            let results = page.first(app).await;
+            let results = page.first(app, slot.as_ref()).await;
             drop(slot);
             // The rows of a replaced generation may have been removed before they were read.
             if !page::is_replaced(app, &generation) {

@@ -23,7 +23,7 @@ use quokka_views::rows::merge::Document;
 use quokka_views::sink::SinkError;
 use quokka_views::sink::database::{Statements, in_snapshot};
 use quokka_views::sink::query::{Group, GroupField, GroupOrdering, GroupQuery};
-use quokka_views::{LiveView, Reads};
+use quokka_views::{LiveView, QuerySlot, Reads};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -76,7 +76,7 @@ pub async fn page_of(
             parameters.add_filter(filter.as_str())?;
         }
         let parameters = parameters.with(request::pairs(Some(query))?)?;
-        let budget = || Budget::new(scan::ROWS_DEFAULT_MAX, None);
+        let budget = || Budget::new(scan::ScanLimits::default(), None, None);
         let page = Page::new(view, &Access::open(), parameters)?;
         Ok::<_, Problem>(page.render(log, page.first_with(log, budget).await?).await)
     };
@@ -395,14 +395,18 @@ impl Page {
 
     /// Runs the query and returns the response as JSON.
     pub(super) async fn read(&self, app: &App) -> Result<String, Problem> {
-        let _slot = app.views.query_slot(self.reads()).await.ok_or_else(too_many_queries)?;
-        let outcome = self.first(app).await?;
+        let slot = app.views.query_slot(self.reads()).await.ok_or_else(too_many_queries)?;
+        let outcome = self.first(app, Some(&slot)).await?;
         Ok(self.render(&app.identity, outcome).await)
     }
 
     /// Reads the page that the parameters select, with its total and its facets, in one snapshot.
-    pub(super) async fn first(&self, app: &App) -> Result<Outcome, Problem> {
-        self.first_with(&app.identity, || app.views.budget()).await
+    pub(super) async fn first(
+        &self,
+        app: &App,
+        slot: Option<&QuerySlot>,
+    ) -> Result<Outcome, Problem> {
+        self.first_with(&app.identity, || app.views.budget(slot)).await
     }
 
     async fn first_with(

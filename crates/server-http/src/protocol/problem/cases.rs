@@ -362,6 +362,9 @@ impl Problem {
             SinkError::Refused(reason) | SinkError::OverBudget(reason) => {
                 Problem::new(Code::InvalidQuery, reason)
             }
+            SinkError::Busy(reason) => {
+                Problem::new(Code::Overloaded, reason).with_retry_after(RETRY_SOON)
+            }
             SinkError::Unavailable(cause) => Problem::new(
                 Code::StorageUnavailable,
                 "the view is temporarily unavailable; retry later",

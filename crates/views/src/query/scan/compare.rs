@@ -108,6 +108,11 @@ impl SortKey {
         SortKey(values.into_iter().zip(directions).collect())
     }
 
+    /// Whether [`SortKey::into_cursor`] changes a value, or may have changed it.
+    pub(super) fn has_long_value(&self) -> bool {
+        self.0.iter().any(|(value, _)| start_of_long(value).is_some())
+    }
+
     pub(crate) fn values(&self) -> Vec<Value> {
         self.0.iter().map(|(value, _)| value.clone()).collect()
     }
@@ -119,6 +124,12 @@ impl SortKey {
     /// Its values, short enough for a URL.
     pub(crate) fn into_cursor(self) -> Vec<Value> {
         self.0.into_iter().map(|(value, _)| abbreviation(&value).unwrap_or(value)).collect()
+    }
+}
+
+impl FromIterator<(Value, bool)> for SortKey {
+    fn from_iter<I: IntoIterator<Item = (Value, bool)>>(parts: I) -> SortKey {
+        SortKey(Vec::from_iter(parts))
     }
 }
 

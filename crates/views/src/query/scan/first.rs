@@ -32,6 +32,11 @@ impl<T> First<T> {
         }
     }
 
+    /// Whether an item is known to follow the page.
+    pub(crate) fn is_full(&self) -> bool {
+        self.end.is_some()
+    }
+
     fn keep(&mut self, key: SortKey, bytes: usize, item: T) {
         if self.end.as_ref().is_some_and(|end| key >= *end) {
             return;

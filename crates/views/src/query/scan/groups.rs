@@ -3,6 +3,9 @@
 //!
 //! A row with an array belongs to the group of each distinct element. An aggregate of an array
 //! takes its elements.
+//!
+//! If the groups outgrow their memory, the last ones are dropped, and rows of those are ignored from
+//! then on. So the others are complete, and another pass computes the rest.
 
 use super::combinations::{Combinations, Path};
 use super::compare::SortKey;
@@ -13,26 +16,44 @@ use crate::definition::value::Value;
 use crate::query::fields::{Fields, Source};
 use crate::rows::merge::Document;
 use crate::sink::SinkError;
-use crate::sink::query::{Aggregate, Field, Group, GroupQuery, PartialGroup};
+use crate::sink::query::{
+    Accumulator, Aggregate, Field, GroupField, GroupOrdering, GroupQuery, PartialGroup,
+};
 use quokka_core::json_text;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashSet, btree_map};
 
 /// The approximate size in bytes of a group, and of each of its values, excluding strings.
 const OVERHEAD: usize = 64;
-/// How often one scan may add a row to a further group, because of its arrays.
+/// The size of the groups that are kept from one row to the next, and their size at any time.
+const KEPT_BYTES_MAX: usize = 16 << 20;
+pub(crate) const GROUPS_BYTES_MAX: usize = 32 << 20;
+/// How often one row may be added to a further group, because of its arrays.
 const REPEATS_MAX: usize = 1_000_000;
 /// Each time counts once more for this many bytes of the group's values.
 const LONG_BYTES: usize = 1024;
+
+/// The groups that one pass computes, by their keys.
+pub(super) struct GroupRange {
+    start: Option<SortKey>,
+    /// Exclusive.
+    end: Option<SortKey>,
+}
 
 /// The groups of the rows so far.
 pub(super) struct Totals<'q> {
     query: &'q GroupQuery,
     fields: &'q Fields,
+    /// The result of [`key_order`].
+    key_order: Vec<(usize, bool)>,
+    range: GroupRange,
     /// The position of each group in `groups`.
     positions: BTreeMap<SortKey, usize>,
     groups: Vec<Entry>,
+    /// The positions of dropped groups.
+    free: Vec<usize>,
     rows: u64,
     bytes: usize,
+    /// Those of the current row.
     repeats: usize,
 }
 
@@ -41,6 +62,55 @@ struct Entry {
     group: PartialGroup,
     /// The number of the row that was added last.
     last_row: u64,
+    bytes: usize,
+}
+
+/// Whether the groups are sorted by their grouping columns alone, and so in the order of their keys.
+pub(super) fn is_sorted_by_columns(query: &GroupQuery) -> bool {
+    let mut decisive = query.order.iter().take(query.by.len());
+    let is_key = |(slot, is_descending): (usize, bool)| {
+        decisive.next() == Some(&GroupOrdering { field: GroupField::Common(slot), is_descending })
+    };
+    key_order(query).into_iter().all(is_key)
+}
+
+/// The parts of a group's key: the positions in `by` as the query sorts them, each with whether it
+/// is descending.
+fn key_order(query: &GroupQuery) -> Vec<(usize, bool)> {
+    let mut parts: Vec<(usize, bool)> = Vec::new();
+    for ordering in query.order.iter().chain(&GroupOrdering::by_columns(query.by.len())) {
+        if let GroupField::Common(slot) = ordering.field
+            && parts.iter().all(|(known, _)| *known != slot)
+        {
+            parts.push((slot, ordering.is_descending));
+        }
+    }
+    parts
+}
+
+impl GroupRange {
+    /// All groups, or those from the cursor on if that is a key.
+    pub(super) fn first(query: &GroupQuery) -> GroupRange {
+        let directions = key_order(query).into_iter().map(|(_, is_descending)| is_descending);
+        let after = query.after.clone().filter(|_| is_sorted_by_columns(query));
+        let start = after.map(|after| SortKey::at(after, directions));
+        GroupRange { start: start.filter(|start| !start.has_long_value()), end: None }
+    }
+
+    fn contains(&self, key: &SortKey) -> bool {
+        self.start.as_ref().is_none_or(|start| start <= key)
+            && self.end.as_ref().is_none_or(|end| key < end)
+    }
+}
+
+/// The approximate memory of a group.
+pub(crate) fn weight_of_partial(PartialGroup { by, accumulators, .. }: &PartialGroup) -> usize {
+    let accumulated: usize = accumulators.iter().map(Accumulator::weight).sum();
+    weight_when_empty(by, accumulators.len()) + accumulated
+}
+
+fn weight_when_empty(by: &[Value], aggregates: usize) -> usize {
+    by.iter().map(Value::weight).sum::<usize>() + OVERHEAD * (1 + by.len() + aggregates)
 }
 
 /// Whether a value is an array or an object, or inside an array. Only the state has its content.
@@ -49,19 +119,22 @@ fn is_composite(value: &Value) -> bool {
 }
 
 impl<'q> Totals<'q> {
-    pub(super) fn new(fields: &'q Fields, query: &'q GroupQuery) -> Totals<'q> {
+    pub(super) fn new(fields: &'q Fields, query: &'q GroupQuery, range: GroupRange) -> Totals<'q> {
         let mut totals = Totals {
             query,
             fields,
+            key_order: key_order(query),
+            range,
             positions: BTreeMap::new(),
             groups: Vec::new(),
+            free: Vec::new(),
             rows: 0,
             bytes: 0,
             repeats: 0,
         };
         if query.by.is_empty() {
             // This group exists even without rows.
-            totals.position_of(Vec::new());
+            totals.position_of(&[]);
         }
         totals
     }
@@ -71,24 +144,39 @@ impl<'q> Totals<'q> {
         self.bytes
     }
 
-    /// Finds or creates a group.
-    fn position_of(&mut self, by: Vec<Value>) -> usize {
-        let weight = by.iter().map(Value::weight).sum::<usize>()
-            + OVERHEAD * (1 + by.len() + self.query.figures.len());
-        let key = SortKey::at(by, std::iter::repeat(false));
-        let position = *self.positions.entry(key).or_insert(self.groups.len());
-        if position == self.groups.len() {
-            let group = PartialGroup::new(Vec::new(), self.query);
-            self.groups.push(Entry { group, last_row: 0 });
-            self.bytes += weight;
-        }
-        position
+    /// The groups after these, if any were dropped.
+    pub(super) fn rest(&self) -> Option<GroupRange> {
+        Some(GroupRange { start: Some(self.range.end.clone()?), end: None })
     }
 
-    /// Adds a row to its groups. Returns false, and may have skipped some, if they reach a limit.
-    pub(super) fn add(&mut self, row: &Document, bytes_max: usize) -> Result<bool, SinkError> {
+    /// Finds or creates a group. Returns `None` if it is outside the range.
+    fn position_of(&mut self, by: &[Value]) -> Option<usize> {
+        let part = |&(slot, is_descending): &(usize, bool)| (by[slot].clone(), is_descending);
+        let key = SortKey::from_iter(self.key_order.iter().map(part));
+        if !self.range.contains(&key) {
+            return None;
+        }
+        let vacant = match self.positions.entry(key) {
+            btree_map::Entry::Occupied(known) => return Some(*known.get()),
+            btree_map::Entry::Vacant(vacant) => vacant,
+        };
+        let bytes = weight_when_empty(by, self.query.figures.len());
+        let group = PartialGroup::new(Vec::new(), self.query);
+        let position = self.free.pop().unwrap_or(self.groups.len());
+        let entry = Entry { group, last_row: 0, bytes };
+        match self.groups.get_mut(position) {
+            Some(dropped) => *dropped = entry,
+            None => self.groups.push(entry),
+        }
+        self.bytes += bytes;
+        Some(*vacant.insert(position))
+    }
+
+    /// Adds a row to its groups. Returns false, and may have skipped some, if it has too many.
+    pub(super) fn add(&mut self, row: &Document) -> Result<bool, SinkError> {
         let Totals { fields, query, .. } = *self;
         self.rows += 1;
+        self.repeats = 0;
         let mut by = Vec::new();
         let mut arrays = Vec::new();
         for (slot, column) in query.by.iter().enumerate() {
@@ -108,14 +196,29 @@ impl<'q> Totals<'q> {
         }
         let mut is_within_limits = self.each_combination(row, &paths, &mut by, |totals, by| {
             totals.join(by, row)?;
-            Ok(totals.bytes < bytes_max)
+            Ok(totals.bytes < GROUPS_BYTES_MAX)
         })?;
         for (figure, (_, column)) in query.figures.iter().enumerate() {
             if is_within_limits && is_composite(&row.values[*column]) {
-                is_within_limits = self.add_elements(row, figure, &paths, &by, bytes_max)?;
+                is_within_limits = self.add_elements(row, figure, &paths, &by)?;
             }
         }
+        self.drop_last_groups();
         Ok(is_within_limits)
+    }
+
+    /// Ends the range so early that its groups fit. It keeps at least one.
+    fn drop_last_groups(&mut self) {
+        while self.bytes > KEPT_BYTES_MAX
+            && self.positions.len() > 1
+            && let Some((key, position)) = self.positions.pop_last()
+        {
+            let entry = &mut self.groups[position];
+            entry.group.accumulators = Vec::new();
+            self.bytes -= entry.bytes;
+            self.free.push(position);
+            self.range.end = Some(key);
+        }
     }
 
     /// Visits `values` with each combination of the arrays at these paths, until `visit` returns
@@ -143,13 +246,13 @@ impl<'q> Totals<'q> {
     }
 
     /// Adds the current row to one group, unless it is already there, but not the elements of its
-    /// arrays. Returns the position of the group.
-    fn join(&mut self, by: &[Value], row: &Document) -> Result<usize, SinkError> {
+    /// arrays. Returns the position of the group, if it is in the range.
+    fn join(&mut self, by: &[Value], row: &Document) -> Result<Option<usize>, SinkError> {
         let query = self.query;
-        let position = self.position_of(by.to_vec());
+        let Some(position) = self.position_of(by) else { return Ok(None) };
         let entry = &mut self.groups[position];
         if std::mem::replace(&mut entry.last_row, self.rows) == self.rows {
-            return Ok(position);
+            return Ok(Some(position));
         }
         entry.group.count += 1;
         for (figure, (_, column)) in query.figures.iter().enumerate() {
@@ -157,7 +260,7 @@ impl<'q> Totals<'q> {
                 self.accumulate(position, figure, row, &row.values[*column])?;
             }
         }
-        Ok(position)
+        Ok(Some(position))
     }
 
     /// Adds the elements of the array that an aggregate names. If `by` has a field of the same
@@ -168,18 +271,17 @@ impl<'q> Totals<'q> {
         figure: usize,
         arrays: &[Path<'_>],
         by: &[Value],
-        bytes_max: usize,
     ) -> Result<bool, SinkError> {
         let fields = self.fields;
         let field = Field::Column(self.query.figures[figure].1);
         let steps = Vec::from_iter(documents::steps(fields.name(field)));
         let state = self.state_of(row);
         if arrays.is_empty() {
-            let position = self.join(by, row)?;
+            let Some(position) = self.join(by, row)? else { return Ok(true) };
             for json in Located::At(state, steps.len()).flatten(&steps) {
                 self.accumulate(position, figure, row, &documents::read(fields.kind(field), json))?;
             }
-            return Ok(self.bytes < bytes_max);
+            return Ok(self.bytes < GROUPS_BYTES_MAX);
         }
         let mut paths = arrays.to_vec();
         paths.push(Path { slot: by.len(), kind: None, steps: &steps });
@@ -189,13 +291,13 @@ impl<'q> Totals<'q> {
         self.each_combination(row, &paths, &mut values, |totals, values| {
             let Some((Value::Integer(start), by)) = values.split_last() else { return Ok(true) };
             let start = *start as usize;
-            let position = totals.join(by, row)?;
+            let Some(position) = totals.join(by, row)? else { return Ok(true) };
             if added.insert((position, start)) {
                 let end = json_text::value_end(state, start).unwrap_or(state.len());
                 let element = documents::read(fields.kind(field), &state[start..end]);
                 totals.accumulate(position, figure, row, &element)?;
             }
-            Ok(totals.bytes < bytes_max)
+            Ok(totals.bytes < GROUPS_BYTES_MAX)
         })
     }
 
@@ -206,10 +308,13 @@ impl<'q> Totals<'q> {
         row: &Document,
         value: &Value,
     ) -> Result<(), SinkError> {
-        let accumulator = &mut self.groups[position].group.accumulators[figure];
+        let entry = &mut self.groups[position];
+        let accumulator = &mut entry.group.accumulators[figure];
         let before = accumulator.weight();
         if accumulator.add(value) {
-            self.bytes += accumulator.weight().saturating_sub(before);
+            let growth = accumulator.weight().saturating_sub(before);
+            entry.bytes += growth;
+            self.bytes += growth;
             return Ok(());
         }
         let (aggregate, column) = self.query.figures[figure];
@@ -256,18 +361,17 @@ impl<'q> Totals<'q> {
         }
     }
 
-    /// The groups, in the order of their grouping columns.
+    /// The groups, in the order of their keys.
     pub(super) fn into_partial(self) -> impl Iterator<Item = PartialGroup> + use<> {
-        let Totals { positions, mut groups, .. } = self;
-        positions.into_iter().map(move |(by, position)| {
+        let Totals { key_order, positions, mut groups, .. } = self;
+        positions.into_iter().map(move |(key, position)| {
+            let mut by = vec![Value::Null; key_order.len()];
+            for ((slot, _), value) in key_order.iter().zip(key.into_values()) {
+                by[*slot] = value;
+            }
             let group = &mut groups[position].group;
             let accumulators = std::mem::take(&mut group.accumulators);
-            PartialGroup { by: by.into_values(), count: group.count, accumulators }
+            PartialGroup { by, count: group.count, accumulators }
         })
-    }
-
-    pub(super) fn finish(self) -> impl Iterator<Item = Result<Group, SinkError>> {
-        let query = self.query;
-        self.into_partial().map(move |group| group.finish(query))
     }
 }

@@ -9,6 +9,7 @@ use crate::query::predicate::Conjunction;
 use crate::sink::query::{self, Field, Filter, GroupQuery, Index, Ordering, Plan, Test};
 
 /// Where a scan gets its candidates.
+#[derive(Clone)]
 pub(crate) struct Source {
     /// The comparisons that the index serves, the caller's restriction and the search terms.
     pub(crate) filter: Filter,
@@ -16,11 +17,13 @@ pub(crate) struct Source {
     /// The total order of the result, unless the index gives it.
     pub(crate) sorted: Option<Vec<Ordering>>,
     pub(crate) fit: Fit,
+    /// Whether it has branches whose entries the sink must sort by key.
+    pub(crate) is_unordered: bool,
 }
 
 impl Source {
     /// Picks the index that narrows the candidates most. Only comparisons that it serves go to the
-    /// sink, so that the sink reads no more rows than the scan counts.
+    /// sink, so that no statement reads more rows than it returns.
     pub(crate) fn of_index(
         fields: &Fields,
         filter: Filter,
@@ -64,17 +67,14 @@ impl Source {
         wanted: &[Ordering],
     ) -> Source {
         let filter = Filter { tests: visible.to_vec(), words: None };
-        Source::new(
-            filter,
-            Plan { order: branches.order.clone(), index: None },
-            branches.fit,
-            wanted,
-        )
+        let plan = Plan { order: branches.order.clone(), index: None };
+        let source = Source::new(filter, plan, branches.fit, wanted);
+        Source { is_unordered: !branches.is_ordered, ..source }
     }
 
     fn new(filter: Filter, plan: Plan, fit: Fit, wanted: &[Ordering]) -> Source {
         let sorted = (!fit.gives_order).then(|| query::sorted(wanted.to_vec()).order);
-        Source { filter, plan, sorted, fit }
+        Source { filter, plan, sorted, fit, is_unordered: false }
     }
 }
 

@@ -88,14 +88,12 @@ impl Select {
         limit: usize,
     ) -> Result<ScanPage<T>, SinkError> {
         let budget = merge.budget;
-        let spent = budget.spent();
         let fallbacks = self.fallbacks(merge.unfit_columns());
         if let Some(smaller) = smaller(merge, &fallbacks).await? {
             let outcome = read(&smaller, start.clone(), limit).await;
             if !is_over_budget(&outcome) {
                 return outcome;
             }
-            budget.rewind(spent);
         }
         let own = read(merge, start.clone(), limit).await;
         if !is_over_budget(&own) {
@@ -103,7 +101,6 @@ impl Select {
         }
         for fallback in &fallbacks {
             let Some(other) = fallback.merge(true, budget).await? else { continue };
-            budget.rewind(spent);
             let outcome = read(&other, start.clone(), limit).await;
             if !is_over_budget(&outcome) {
                 return outcome;

@@ -4,7 +4,9 @@ use super::Merge;
 use super::page::Page;
 use crate::definition::value::Value;
 use crate::query::route::{Method, group_query};
-use crate::query::scan::{Pass, ScanPage, SortKey, weight_of_group};
+use crate::query::scan::{
+    GROUPS_BYTES_MAX, Pass, ScanPage, SortKey, weight_of_group, weight_of_partial,
+};
 use crate::sink::query::{
     Field, Group, GroupField, GroupOrdering, GroupQuery, Ordering, PartialGroup,
 };
@@ -102,10 +104,8 @@ impl Merge<'_> {
             }
             Method::Scan(scan) => {
                 let sink = self.unfit.excluded_from(&self.route.sink)?;
-                let (groups, pass) =
-                    scan.partial_groups(self.fields, &*sink, query, self.budget).await?;
-                groups.into_iter().try_for_each(|group| collector.offer(group))?;
-                pass
+                let offer = |group| collector.offer(group).map(|()| true);
+                scan.visit_groups(self.fields, &*sink, query, self.budget, offer).await?
             }
         };
         pass.scanned += scanned;
@@ -133,8 +133,18 @@ impl Merge<'_> {
             keys.push(Ordering { field: Field::Column(*column), is_descending: false });
         }
         let scan = self.scan(&fields, &keys).await?;
-        let (groups, pass) =
-            scan.partial_groups(&fields, &**self.sink, &query, self.budget).await?;
+        let mut groups = Vec::new();
+        let mut bytes = 0;
+        let keep = |group: PartialGroup| {
+            bytes += weight_of_partial(&group);
+            if bytes > GROUPS_BYTES_MAX {
+                let reason = format!("this query has too many groups: {}", self.advice());
+                return Err(SinkError::OverBudget(reason));
+            }
+            groups.push(group);
+            Ok(true)
+        };
+        let pass = scan.visit_groups(&fields, &**self.sink, &query, self.budget, keep).await?;
         Ok((groups, pass.scanned))
     }
 

@@ -101,13 +101,12 @@ impl Merge<'_> {
         let ScanPage { items, next, scanned, warnings } = page;
         if items.len() < count && next.is_some() {
             let advice = "use cursor, or narrow the filter";
-            let reason = self.budget.refusal("to reach its offset", self.fields, advice);
-            return Err(SinkError::Refused(reason));
+            return Err(self.budget.short_of_offset(self.fields, advice));
         }
         Ok(ScanPage { items: Vec::new(), next, scanned, warnings })
     }
 
-    async fn collect<T>(
+    async fn collect<T: Send>(
         &self,
         cursor: Option<Vec<Value>>,
         limit: usize,
@@ -180,7 +179,7 @@ impl Merge<'_> {
     }
 
     /// Offers the rows of the route. The position in the result is in the order of the route.
-    async fn offer_fit<T>(
+    async fn offer_fit<T: Send>(
         &self,
         order: &Order,
         after: Option<&[Value]>,
@@ -216,14 +215,14 @@ impl Merge<'_> {
             for row in page.documents {
                 wants_more = visit(row);
             }
-            if !wants_more || left == 0 || query.after.is_none() {
+            if !wants_more || left == 0 || query.after.is_none() || self.budget.is_spent() {
                 return Ok(Pass { next: query.after, ..Pass::default() });
             }
             query.limit = limit.max(PAGE).min(left);
         }
     }
 
-    async fn offer_unfit<T>(
+    async fn offer_unfit<T: Send>(
         &self,
         order: &Order,
         after: Option<&[Value]>,

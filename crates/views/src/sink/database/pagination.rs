@@ -22,6 +22,7 @@ use sea_query::{Condition, Expr, ExprTrait, Func, Order, SelectStatement};
 impl Database {
     /// The page of a query.
     pub(super) async fn page(&self, query: &Query, fetch: Fetch) -> Result<Documents, SinkError> {
+        let fetch = with_sort_keys(fetch, &query.plan.order);
         if let Some(keyless) = self.without_key(query)
             && let Some(page) = self.page_in_index_order(query, &keyless, fetch).await?
         {
@@ -178,6 +179,16 @@ impl Rows {
         documents.truncate(limit);
         Documents { documents, has_more }
     }
+}
+
+fn with_sort_keys(fetch: Fetch, order: &[Ordering]) -> Fetch {
+    let Fetch::Only(mut columns) = fetch else { return fetch };
+    for ordering in order {
+        if let Field::Column(column) = ordering.field {
+            columns |= 1 << column;
+        }
+    }
+    Fetch::Only(columns)
 }
 
 /// MariaDB reads equal entries of an index forward. It reads a range backward, so this turns the

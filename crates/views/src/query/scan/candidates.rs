@@ -1,0 +1,132 @@
+//! Reads the candidates of a scan from its sink, in pages.
+//!
+//! The first page is small, because it may be enough. Later ones grow until the cost of a statement
+//! no longer matters. Each is a short statement, so nothing keeps running when a client leaves.
+
+use super::plan::Source;
+use super::virtual_columns::VirtualColumns;
+use super::{Budget, PAGE, SORTED_MAX};
+use crate::definition::value::Value;
+use crate::query::states;
+use crate::rows::merge::Document;
+use crate::sink::query::{Index, Query, position};
+use crate::sink::{Fetch, Sink, SinkError};
+use std::sync::Arc;
+
+/// The most rows of a page, and the size that it aims for.
+const PAGE_ROWS_MAX: usize = 4000;
+const PAGE_BYTES: usize = 4 << 20;
+
+pub(super) struct Candidates<'s> {
+    sink: &'s dyn Sink,
+    source: &'s Source,
+    /// Replaces the sink once reading all rows is cheaper than sorting the branches for each page.
+    without_branches: Option<Arc<dyn Sink>>,
+    /// The query of the next page.
+    query: Query,
+    fetch: Fetch,
+    columns: &'s VirtualColumns<'s>,
+    budget: &'s Budget,
+    count: usize,
+    has_more: bool,
+}
+
+pub(super) struct CandidatePage {
+    pub(crate) rows: Vec<Document>,
+    /// Whether a row without a state is that of an erased entity.
+    pub(crate) has_states: bool,
+    /// Whether the source has further rows.
+    pub(crate) has_more: bool,
+}
+
+impl<'s> Candidates<'s> {
+    pub(super) fn new(
+        sink: &'s dyn Sink,
+        source: &'s Source,
+        after: Option<Vec<Value>>,
+        fetch: Fetch,
+        columns: &'s VirtualColumns<'s>,
+        budget: &'s Budget,
+    ) -> Candidates<'s> {
+        let Source { filter, plan, .. } = source;
+        let query = Query { filter: filter.clone(), plan: plan.clone(), after, limit: PAGE };
+        Candidates {
+            sink,
+            source,
+            without_branches: None,
+            query,
+            fetch,
+            columns,
+            budget,
+            count: 0,
+            has_more: true,
+        }
+    }
+
+    /// Returns `None` after the last page, or the most rows that a scan may read.
+    pub(super) async fn next_page(&mut self) -> Result<Option<CandidatePage>, SinkError> {
+        self.query.limit = self.query.limit.min(self.budget.rows_max() - self.count);
+        if !self.has_more || self.query.limit == 0 {
+            return Ok(None);
+        }
+        let page = self.read().await?;
+        self.advance(&page);
+        Ok(Some(page))
+    }
+
+    async fn read(&self) -> Result<CandidatePage, SinkError> {
+        let sink = self.without_branches.as_deref().unwrap_or(self.sink);
+        let fields = self.columns.fields;
+        let mut page = sink.find(&self.query, self.fetch).await?;
+        let mut has_states = fields.needs_states();
+        if !has_states && page.documents.iter().any(|row| self.columns.may_be_date(row)) {
+            page = sink.find(&self.query, Fetch::Values).await?;
+            has_states = true;
+        }
+        if has_states {
+            let partitions = self.budget.partitions.as_ref();
+            let loading = states::load(&fields.definition, partitions, &mut page.documents);
+            page.has_more |= loading.await?;
+        }
+        let has_more = page.has_more && !page.documents.is_empty();
+        Ok(CandidatePage { rows: page.documents, has_states, has_more })
+    }
+
+    fn advance(&mut self, CandidatePage { rows, has_more, .. }: &CandidatePage) {
+        self.has_more = *has_more;
+        self.count += rows.len();
+        self.query.after = rows.last().map(|last| position(last, &self.query.plan.order));
+        let bytes = rows.iter().map(Document::weight).sum();
+        self.query.limit = next_limit(rows.len(), bytes);
+        if self.source.is_unordered && self.count >= SORTED_MAX && self.without_branches.is_none() {
+            // Such a source is read in the order of the keys, so its cursor stays valid.
+            self.without_branches = self.sink.among(Vec::new());
+            self.query.plan.index = Some(Index::Key);
+        }
+    }
+}
+
+/// The number of rows for the page after one of this size.
+fn next_limit(rows: usize, bytes: usize) -> usize {
+    let fitting = PAGE_BYTES / (bytes / rows.max(1)).max(1);
+    fitting.min(rows * 2).clamp(1, PAGE_ROWS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_double_up_to_their_number_of_rows_or_their_size() {
+        for (rows, row_bytes, expected) in [
+            (500, 400, 1000),
+            (4000, 400, PAGE_ROWS_MAX),
+            (500, 64 << 10, 64),
+            (2, 10 << 20, 1),
+            (1, 10, 2),
+            (0, 0, 1),
+        ] {
+            assert_eq!(next_limit(rows, rows * row_bytes), expected, "{rows} of {row_bytes}");
+        }
+    }
+}
