@@ -79,7 +79,7 @@ async fn many_pages(db: TestDb) {
             let sum = node.find(json!({"type": name, "where": filter, "sum": "n"})).await;
             assert_eq!(sum["groups"][0]["sum"]["n"], expected.iter().sum::<usize>(), "{filter}");
         }
-        // The page is full while the next candidates are being read, and the total needs the snapshot.
+        // The page is full while the next candidates are being read. The total needs the snapshot.
         let filter = json!({"n": {"$gte": 700}});
         let page =
             node.find(json!({"type": name, "where": filter, "limit": 2, "total": true})).await;
@@ -107,7 +107,11 @@ async fn bounded_scans_stop_at_their_timeout() {
 #[tokio::test]
 async fn bounded_groups_that_exceed_their_memory_are_computed_in_ranges() {
     const GROUPS: usize = 50;
-    let (db, code) = (TestDb::sqlite().unwrap(), items("export const query = {};"));
+    let db = TestDb::sqlite().unwrap();
+    let code = items(
+        "export const query = { columns: { group: 'integer', odd: 'integer' },
+           indexes: [['group'], ['odd']] };",
+    );
     let server = code.on(&db).start();
     let node = Api::at(&server.base);
     // Each group has two documents, and the order of the groups is not that of the ids.
@@ -136,6 +140,13 @@ async fn bounded_groups_that_exceed_their_memory_are_computed_in_ranges() {
             "{order}"
         );
     }
+
+    // These indexes have no common order, so after some pages the scan reads the rest by key.
+    let any = json!([{"group": {"$gte": 10}}, {"odd": {"$gt": 0}}]);
+    let filter = json!({"$or": any, "text": {"$exists": true}});
+    let counted = node.find(json!({"type": "item", "where": filter, "count": true})).await;
+    assert_eq!(counted["groups"][0]["count"], 90);
+    assert!((91..100).contains(&counted["scanned"].as_u64().unwrap()), "{counted}");
 }
 
 #[tokio::test]

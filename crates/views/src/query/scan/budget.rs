@@ -7,6 +7,9 @@ use quokka_engine::partition::Partitions;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+/// The largest limit on the rows of a scan, which no collection reaches.
+const ROWS_MAX: usize = 1_000_000_000;
+
 /// The settings that limit scans.
 #[derive(Debug, Clone, Copy)]
 pub struct ScanLimits {
@@ -18,7 +21,7 @@ pub struct ScanLimits {
 
 impl Default for ScanLimits {
     fn default() -> ScanLimits {
-        ScanLimits { timeout: Duration::from_secs(120), rows_max: 1_000_000_000 }
+        ScanLimits { timeout: Duration::from_secs(120), rows_max: ROWS_MAX }
     }
 }
 
@@ -51,6 +54,11 @@ impl Budget {
 
     pub(crate) fn rows_max(&self) -> usize {
         self.limits.rows_max
+    }
+
+    /// Whether reading more candidates than needed could get a scan refused.
+    pub(crate) fn limits_rows(&self) -> bool {
+        self.limits.rows_max < ROWS_MAX
     }
 
     /// Whether a scan that has further candidates must stop, however few it has read.

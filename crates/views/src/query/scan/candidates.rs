@@ -5,7 +5,7 @@
 
 use super::plan::Source;
 use super::virtual_columns::VirtualColumns;
-use super::{Budget, PAGE, SORTED_MAX};
+use super::{Budget, PAGE};
 use crate::definition::value::Value;
 use crate::query::states;
 use crate::rows::merge::Document;
@@ -16,18 +16,23 @@ use std::sync::Arc;
 /// The most rows of a page, and the size that it aims for.
 const PAGE_ROWS_MAX: usize = 4000;
 const PAGE_BYTES: usize = 4 << 20;
+/// For each page of an unordered source, the sink sorts all remaining entries. After this many, it
+/// is likely to be cheaper to read the rest of the table.
+const SORTED_PAGES_MAX: usize = 12;
 
 pub(super) struct Candidates<'s> {
     sink: &'s dyn Sink,
     source: &'s Source,
-    /// Replaces the sink once reading all rows is cheaper than sorting the branches for each page.
+    /// Replaces the sink after [`SORTED_PAGES_MAX`].
     without_branches: Option<Arc<dyn Sink>>,
     /// The query of the next page.
     query: Query,
     fetch: Fetch,
     columns: &'s VirtualColumns<'s>,
     budget: &'s Budget,
-    count: usize,
+    /// How much it has read.
+    rows: usize,
+    pages: usize,
     has_more: bool,
 }
 
@@ -58,14 +63,15 @@ impl<'s> Candidates<'s> {
             fetch,
             columns,
             budget,
-            count: 0,
+            rows: 0,
+            pages: 0,
             has_more: true,
         }
     }
 
     /// Returns `None` after the last page, or the most rows that a scan may read.
     pub(super) async fn next_page(&mut self) -> Result<Option<CandidatePage>, SinkError> {
-        self.query.limit = self.query.limit.min(self.budget.rows_max() - self.count);
+        self.query.limit = self.query.limit.min(self.budget.rows_max() - self.rows);
         if !self.has_more || self.query.limit == 0 {
             return Ok(None);
         }
@@ -94,11 +100,13 @@ impl<'s> Candidates<'s> {
 
     fn advance(&mut self, CandidatePage { rows, has_more, .. }: &CandidatePage) {
         self.has_more = *has_more;
-        self.count += rows.len();
+        self.rows += rows.len();
+        self.pages += 1;
         self.query.after = rows.last().map(|last| position(last, &self.query.plan.order));
         let bytes = rows.iter().map(Document::weight).sum();
         self.query.limit = next_limit(rows.len(), bytes);
-        if self.source.is_unordered && self.count >= SORTED_MAX && self.without_branches.is_none() {
+        if self.source.is_unordered && self.pages == SORTED_PAGES_MAX && !self.budget.limits_rows()
+        {
             // Such a source is read in the order of the keys, so its cursor stays valid.
             self.without_branches = self.sink.among(Vec::new());
             self.query.plan.index = Some(Index::Key);

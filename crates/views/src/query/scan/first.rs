@@ -5,6 +5,10 @@ use super::{Pass, RESULT_BYTES_MAX, ScanPage};
 use crate::sink::SinkError;
 use std::collections::BTreeMap;
 
+/// The most bytes of items whose place is not known yet, and what each counts in addition.
+const UNDECIDED_BYTES_MAX: usize = 48 << 20;
+const UNDECIDED_OVERHEAD: usize = 512;
+
 /// Keeps the first page after a cursor, of items that arrive in any order.
 pub(crate) struct First<T> {
     after: Option<Cursor>,
@@ -15,18 +19,33 @@ pub(crate) struct First<T> {
     end: Option<SortKey>,
     /// The items whose place depends on a string that the cursor has abbreviated.
     undecided: Vec<(SortKey, usize, T)>,
+    /// Their size, including those that were dropped for it.
+    undecided_bytes: usize,
 }
 
 impl<T> First<T> {
     /// `after` has the values of [`SortKey::into_cursor`].
     pub(crate) fn new(after: Option<SortKey>, limit: usize) -> First<T> {
         let after = after.map(Cursor::new);
-        First { after, limit, kept: BTreeMap::new(), bytes: 0, end: None, undecided: Vec::new() }
+        First {
+            after,
+            limit,
+            kept: BTreeMap::new(),
+            bytes: 0,
+            end: None,
+            undecided: Vec::new(),
+            undecided_bytes: 0,
+        }
     }
 
     pub(crate) fn offer(&mut self, key: SortKey, bytes: usize, item: T) {
         match self.after.as_mut().map_or(Some(true), |after| after.precedes(&key)) {
-            None => self.undecided.push((key, bytes, item)),
+            None => {
+                self.undecided_bytes += bytes + UNDECIDED_OVERHEAD;
+                if self.undecided_bytes <= UNDECIDED_BYTES_MAX {
+                    self.undecided.push((key, bytes, item));
+                }
+            }
             Some(true) => self.keep(key, bytes, item),
             Some(false) => {}
         }
@@ -53,6 +72,13 @@ impl<T> First<T> {
 
     /// Fails if no item had the string that the cursor abbreviates, and the page depends on it.
     pub(crate) fn finish(mut self, pass: Pass) -> Result<ScanPage<T>, SinkError> {
+        if std::mem::take(&mut self.undecided_bytes) > UNDECIDED_BYTES_MAX {
+            return Err(SinkError::Refused(
+                "the cursor is at a long string, and too many others begin like it: sort by a \
+                 shorter field"
+                    .into(),
+            ));
+        }
         for (key, bytes, item) in std::mem::take(&mut self.undecided) {
             self.offer(key, bytes, item);
         }
@@ -95,6 +121,17 @@ mod tests {
             after = page.next;
         }
         assert_eq!(found, "abcde");
+    }
+
+    #[test]
+    fn bounded_items_that_wait_for_the_string_of_the_cursor_have_a_limit() {
+        let key = |values| SortKey::at(values, std::iter::once(false));
+        let mut first = First::new(page("ab", None).unwrap().next.map(key), 1);
+        for end in "bca".chars() {
+            let text = Value::Text(format!("{}{end}", "é".repeat(300)));
+            first.offer(key(vec![text]), UNDECIDED_BYTES_MAX / 2, end);
+        }
+        assert!(matches!(first.finish(Pass::default()), Err(SinkError::Refused(_))));
     }
 
     #[test]

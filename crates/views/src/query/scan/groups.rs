@@ -4,7 +4,7 @@
 //! A row with an array belongs to the group of each distinct element. An aggregate of an array
 //! takes its elements.
 //!
-//! If the groups outgrow their memory, the last ones are dropped, and rows of those are ignored from
+//! If the groups outgrow their memory, the last ones are dropped, and their rows are ignored from
 //! then on. So the others are complete, and another pass computes the rest.
 
 use super::combinations::{Combinations, Path};
@@ -65,7 +65,7 @@ struct Entry {
     bytes: usize,
 }
 
-/// Whether the groups are sorted by their grouping columns alone, and so in the order of their keys.
+/// Whether the groups are sorted by their grouping columns alone, as their keys are.
 pub(super) fn is_sorted_by_columns(query: &GroupQuery) -> bool {
     let mut decisive = query.order.iter().take(query.by.len());
     let is_key = |(slot, is_descending): (usize, bool)| {
