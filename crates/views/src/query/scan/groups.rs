@@ -12,6 +12,7 @@ use super::compare::SortKey;
 use crate::collection::documents;
 use crate::collection::paths::Located;
 use crate::definition::order::Comparable;
+use crate::definition::sums::Sum;
 use crate::definition::value::Value;
 use crate::query::fields::{Fields, Source};
 use crate::rows::merge::Document;
@@ -25,8 +26,8 @@ use std::collections::{BTreeMap, HashSet, btree_map};
 /// The approximate size in bytes of a group, and of each of its values, excluding strings.
 const OVERHEAD: usize = 64;
 /// The size of the groups that are kept from one row to the next, and their size at any time.
-const KEPT_BYTES_MAX: usize = 16 << 20;
-pub(crate) const GROUPS_BYTES_MAX: usize = 32 << 20;
+const KEPT_BYTES_MAX: usize = 24 << 20;
+pub(crate) const GROUPS_BYTES_MAX: usize = 40 << 20;
 /// How often one row may be added to a further group, because of its arrays.
 const REPEATS_MAX: usize = 1_000_000;
 /// Each time counts once more for this many bytes of the group's values.
@@ -110,7 +111,8 @@ pub(crate) fn weight_of_partial(PartialGroup { by, accumulators, .. }: &PartialG
 }
 
 fn weight_when_empty(by: &[Value], aggregates: usize) -> usize {
-    by.iter().map(Value::weight).sum::<usize>() + OVERHEAD * (1 + by.len() + aggregates)
+    let values: usize = by.iter().map(Value::weight).sum();
+    values + OVERHEAD * (1 + by.len() + aggregates) + aggregates * size_of::<Sum>()
 }
 
 /// Whether a value is an array or an object, or inside an array. Only the state has its content.
