@@ -58,7 +58,7 @@ impl Views {
             if let Some(next) = &view.building
                 && let Ok(sink) = self.sink(&view.name, next)
             {
-                let lag = self.lag(&view.name, next.number, &next.definition, &*sink).await;
+                let lag = self.unapplied(&view.name, next.number, &next.definition, &*sink).await;
                 building = lag.ok().map(|(events, _)| events);
             }
             // An unreachable sink takes precedence over the stored reason.
@@ -104,6 +104,18 @@ impl Views {
         definition: &Definition,
         sink: &dyn Sink,
     ) -> Result<(u64, f64), SinkError> {
+        let (events, behind) = self.unapplied(view, generation, definition, sink).await?;
+        Ok((events, self.age_of_oldest(&behind).await?))
+    }
+
+    /// The number of events that a generation has not applied, and its offsets in their partitions.
+    async fn unapplied(
+        &self,
+        view: &EntityType,
+        generation: u32,
+        definition: &Definition,
+        sink: &dyn Sink,
+    ) -> Result<(u64, Vec<(Partition, u64)>), SinkError> {
         let reached = self.reached(view, generation, sink).await?;
         let types: Vec<EntityType> =
             definition.from.iter().map(|name| EntityType::trusted(name)).collect();
@@ -120,7 +132,7 @@ impl Views {
             let copied = Checkpoint::new(&self.0.parts.store, view, generation).copied().await?;
             events = events.saturating_sub(copied.events).max(1);
         }
-        Ok((events, self.age_of_oldest(&behind).await?))
+        Ok((events, behind))
     }
 
     /// The age in seconds of the oldest event after these offsets.

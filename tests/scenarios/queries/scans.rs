@@ -75,6 +75,7 @@ async fn many_pages(db: TestDb) {
             });
             let top = node.find(top).await;
             assert_eq!(top["entities"][0]["state"]["n"], expected[expected.len() - 1], "{filter}");
+            assert_eq!(top["entities"][0]["version"], 1, "{top}");
             assert_eq!(top["total"], expected.len(), "{filter}");
             let sum = node.find(json!({"type": name, "where": filter, "sum": "n"})).await;
             assert_eq!(sum["groups"][0]["sum"]["n"], expected.iter().sum::<usize>(), "{filter}");
@@ -86,6 +87,38 @@ async fn many_pages(db: TestDb) {
         assert_eq!(ids(page["entities"].as_array().unwrap()), ["i0700", "i0701"]);
         assert_eq!(page["total"], COUNT - 700);
     }
+}
+
+on_each_engine!(a_new_index_has_the_newest_state_of_each_of_many_documents, many_histories);
+async fn many_histories(db: TestDb) {
+    const COUNT: usize = 2600;
+    let code = items("export const query = {};");
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    // Such states are stored as patches, and every hundredth is too large to be listed.
+    let item = |n: usize| {
+        let text = "x".repeat(if n % 100 == 1 { 9000 } else { 300 });
+        (format!("i{n:04}"), json!({"n": n, "round": 0, "text": text}))
+    };
+    node.put_items((0..COUNT).map(item)).await;
+    let rounds = |n: usize| if n % 500 == 7 { 40 } else { n % 3 };
+    let mut lines = Vec::new();
+    for n in 0..COUNT {
+        let patch = |round| line(&format!("item/i{n:04}/patch"), "", json!({"round": round}));
+        lines.extend((1..=rounds(n)).map(patch));
+        lines.extend((n % 11 == 0).then(|| line(&format!("item/i{n:04}/delete"), "", json!(null))));
+    }
+    assert!(node.stream(lines.into_iter()).await.iter().all(|it| it["status"] == 200));
+    let before = node.pages("entities/item?order=key&limit=1000&wait=60s").await;
+
+    let indexed = "export const query = { columns: { round: 'integer' }, indexes: [['round']] };";
+    code.write("entities/item.js", &collection(indexed));
+    has(&node.reload().await, 200, "");
+    node.until("views", |status| status["views"][0]["generation"] == 2).await;
+    assert!(node.pages("entities/item?order=key&limit=1000").await == before);
+    let sum: usize = (0..COUNT).filter(|n| n % 11 != 0).map(rounds).sum();
+    let expected = format!(r#"{{"sum":{{"round":{sum}}}}}],"next":null}}"#);
+    has(&node.get("entities/item?round[gte]=0&sum=round").await, 200, &expected);
 }
 
 #[tokio::test]

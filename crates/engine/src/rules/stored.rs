@@ -31,12 +31,12 @@ impl Stored<'_> {
         DocumentScan::after(self.entity_type, position)
     }
 
-    /// As [`DocumentScan::documents_seen`].
+    /// As [`DocumentScan::states_seen`].
     pub(super) async fn next(
         &self,
         scan: &mut DocumentScan,
     ) -> Result<Option<Vec<Event>>, StoreError> {
-        let page = scan.documents_seen(self.store, self.log).await?;
+        let page = scan.states_seen(self.store, self.log).await?;
         Ok(page.map(|page| page.into_iter().map(|stored| stored.event).collect()))
     }
 

@@ -4,7 +4,8 @@
 //! documents that seem to share a value may have been read at different times, so they are
 //! rechecked in every round. The last round runs while writes are blocked, and is exact.
 //!
-//! Documents are read in id order. The order of the event table reads as many pages.
+//! Documents are read in id order, each page while the previous one is written. The order of the
+//! event table reads as many pages.
 //!
 //! An interrupted build resumes at its [`Checkpoint`], and repeats the rounds from their start.
 
@@ -12,11 +13,11 @@ use super::checkpoint::Checkpoint;
 use super::dry_run::assign_values;
 use super::error::{RulesError, refuse_misfits};
 use super::stored::{PAGE, Stored, run};
-use quokka_core::unique::{Claims, UniqueIndex};
+use quokka_core::unique::{Claims, UniqueIndex, UniqueValue};
 use quokka_core::{CollectTree, EntityId, Event, Partition, SystemCommand};
 use quokka_handler::Handlers;
 use quokka_platform::pacing::Background;
-use quokka_storage::log::ReadStart;
+use quokka_storage::log::{DocumentScan, ReadStart};
 use quokka_storage::store::unique;
 use quokka_storage::store::unique_builds::{self, Build};
 use std::collections::{BTreeMap, HashMap};
@@ -26,6 +27,9 @@ const DOUBTFUL_MAX: usize = 10_000;
 /// Catching up ends when a round has at most `FEW` documents, or after `ROUNDS_MAX` rounds.
 const FEW: usize = 200;
 const ROUNDS_MAX: usize = 12;
+
+/// The unique values of some documents, or why they could not be computed.
+type Values = Vec<(EntityId, Result<Vec<UniqueValue>, String>)>;
 
 /// An index that is not active yet.
 pub(super) struct Building<'b> {
@@ -79,23 +83,36 @@ impl<'b> Building<'b> {
             already_indexed = self.saved.as_ref().map_or(0, |saved| saved.documents),
             "indexing the unique values of all documents"
         );
-        let (stored, mut scan) = (self.stored, self.stored.scan(&self.checkpoint.after));
+        let Building { stored, handlers, revision, .. } = *self;
+        let mut scan = stored.scan(&self.checkpoint.after);
+        let mut ahead = None;
         while !self.checkpoint.is_filled {
             let throttle = stored.log.throttle(Background::UniqueBuild);
-            let page = stored.next(&mut scan).await?;
-            (self.checkpoint.is_filled, self.checkpoint.after) =
-                (page.is_none(), scan.position().to_string());
-            let events = page.unwrap_or_default();
-            let claims = self.claims_of(&events).await?;
-            if let Some(saved) = &mut self.saved {
-                self.checkpoint.doubtful = self.doubtful.keys().map(EntityId::to_string).collect();
-                saved.checkpoint = self.checkpoint.encode();
-                saved.documents += events.len() as u64;
-            }
-            self.change(&claims).await?;
+            let page = match ahead.take() {
+                Some(page) => page,
+                None => next_values(stored, handlers, revision, &mut scan).await?,
+            };
+            self.checkpoint.is_filled = page.is_none();
+            self.checkpoint.after = scan.position().to_string();
+            let reading = next_values(stored, handlers, revision, &mut scan);
+            let (saved, next) = tokio::join!(self.save_page(page.unwrap_or_default()), reading);
+            saved?;
+            ahead = Some(next?);
             throttle.pause().await;
         }
         Ok(())
+    }
+
+    /// Adds a page to the index, together with the checkpoint.
+    async fn save_page(&mut self, values: Values) -> Result<(), RulesError> {
+        let documents = values.len() as u64;
+        let claims = self.claims_of(values).await?;
+        if let Some(saved) = &mut self.saved {
+            self.checkpoint.doubtful = self.doubtful.keys().map(EntityId::to_string).collect();
+            saved.checkpoint = self.checkpoint.encode();
+            saved.documents += documents;
+        }
+        self.change(&claims).await
     }
 
     /// Keeps other processes from taking the index over, unless one already has.
@@ -166,7 +183,8 @@ impl<'b> Building<'b> {
             let mut unread = ids.as_slice();
             while !unread.is_empty() {
                 let events = self.stored.read(&mut unread).await?;
-                let claims = self.claims_of(&events).await?;
+                let values = values_of(self.stored, self.handlers, self.revision, &events).await?;
+                let claims = self.claims_of(values).await?;
                 self.change(&claims).await?;
             }
             count += ids.len();
@@ -177,15 +195,8 @@ impl<'b> Building<'b> {
     }
 
     /// The values that the documents of a page can take.
-    async fn claims_of(&mut self, events: &[Event]) -> Result<Claims, RulesError> {
-        let Stored { store, log, entity_type } = self.stored;
-        log.refresh_catalog().await?;
-        if log.rules(entity_type).revision != self.revision {
-            return Err(RulesError::Overtaken);
-        }
-        let made = run(self.handlers, SystemCommand::Index, events).await?;
-        let made = made.into_iter().map(|made| made.map(|made| made.values));
-        let values = Vec::from_iter(events.iter().map(|event| event.entity_id.clone()).zip(made));
+    async fn claims_of(&mut self, values: Values) -> Result<Claims, RulesError> {
+        let Stored { store, entity_type, .. } = self.stored;
         let wanted = values.iter().flat_map(|(_, made)| made.iter().flatten()).map(|it| it.hash);
         let mut holders = unique::holders(store, &self.index, &Vec::from_iter(wanted)).await?;
         let mut claims = Claims::release(&self.index, &[]);
@@ -209,4 +220,31 @@ impl<'b> Building<'b> {
         let is_taken_over = now.is_ok_and(|now| now.owner != saved.owner);
         Err(if is_taken_over { RulesError::Overtaken } else { error.into() })
     }
+}
+
+/// The values of the next page, or `None` at the end.
+async fn next_values(
+    stored: Stored<'_>,
+    handlers: &dyn Handlers,
+    revision: u64,
+    scan: &mut DocumentScan,
+) -> Result<Option<Values>, RulesError> {
+    let Some(events) = stored.next(scan).await? else { return Ok(None) };
+    values_of(stored, handlers, revision, &events).await.map(Some)
+}
+
+/// Fails if the rules are no longer at this revision.
+async fn values_of(
+    Stored { log, entity_type, .. }: Stored<'_>,
+    handlers: &dyn Handlers,
+    revision: u64,
+    events: &[Event],
+) -> Result<Values, RulesError> {
+    log.refresh_catalog().await?;
+    if log.rules(entity_type).revision != revision {
+        return Err(RulesError::Overtaken);
+    }
+    let made = run(handlers, SystemCommand::Index, events).await?;
+    let made = made.into_iter().map(|made| made.map(|made| made.values));
+    Ok(events.iter().map(|event| event.entity_id.clone()).zip(made).collect())
 }

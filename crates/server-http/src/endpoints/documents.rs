@@ -13,8 +13,7 @@ use quokka_core::{
 };
 use quokka_engine::partition::CachedDocument;
 use quokka_platform::access::Right;
-use quokka_storage::log::{Source, When};
-use quokka_storage::store::scan::NewestState;
+use quokka_storage::log::{NewestState, Source, When};
 use quokka_storage::store::{Listing, StoreError};
 use quokka_views::offload::offload;
 use serde::Deserialize;

@@ -1,8 +1,8 @@
 //! Lists the entities of a type, with those of their states that come at no extra cost.
 
+use super::document_scan::NewestState;
 use super::durable::Log;
 use super::states::fold;
-use crate::store::scan::NewestState;
 use crate::store::{Listing, StateChain, StoreError};
 use quokka_core::{EntityId, EntityType};
 use std::collections::HashMap;

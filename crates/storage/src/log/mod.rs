@@ -45,7 +45,7 @@ mod validation;
 
 pub use bundles::BundleMember;
 pub use catalog::Catalog;
-pub use document_scan::DocumentScan;
+pub use document_scan::{DocumentScan, NewestState};
 pub use durable::{Log, ReadStart};
 pub use entry::{Entry, fitting};
 pub use listing::WithStates;

@@ -8,8 +8,7 @@ use super::durable::{Log, ReadStart};
 use super::prefix;
 use super::sequence::Sequence;
 use super::states::{Keep, reconstruct, reconstruct_newest};
-use crate::store::scan::{self, NewestState, StateLookup};
-use crate::store::{Content, Heads, SqlStore, StoreError, WithChain, unique};
+use crate::store::{Content, Heads, StoreError, WithChain, unique};
 use quokka_core::unique::{Holders, UniqueIndex, ValueHash};
 use quokka_core::{
     CommandId, EntityId, EntityKey, EntityType, Event, EventPosition, Head, Partition, StateRows,
@@ -188,24 +187,6 @@ impl Log {
         let read =
             |ids| self.retry_if_corrupt(move || self.find_newest(entity_type, ids, bytes_max));
         self.0.prefixes.read(entity_type, ids, bytes_max, read).await
-    }
-
-    /// Like [`scan::ids_after`], with the durable states that are in the cache or cheap to read
-    /// along with the ids. [`Log::entities`] finds the others.
-    pub async fn states_after(
-        &self,
-        store: &dyn SqlStore,
-        entity_type: &EntityType,
-        after: &EntityId,
-        limit: usize,
-        cache: &StateLookup<'_>,
-    ) -> Result<Vec<(EntityId, Option<NewestState>)>, StoreError> {
-        let is_durable = |(id, newest): &(EntityId, Option<NewestState>)| {
-            let partition = self.store().partition(entity_type, id);
-            newest.iter().all(|it| self.published().is_durable(&partition, it.position.event_id))
-        };
-        let read = || scan::states_after(store, entity_type, after, limit, cache);
-        self.durably(read, |found| found.iter().all(is_durable)).await
     }
 
     /// Returns the entities that hold these unique values.

@@ -21,6 +21,7 @@ pub mod erasures;
 mod error;
 mod events;
 pub mod format;
+pub(crate) mod id_ranges;
 pub mod imports;
 mod lease;
 pub mod migrations;

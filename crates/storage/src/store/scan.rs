@@ -4,17 +4,12 @@
 use super::reader::{self, Reader};
 use super::table::of_events;
 use super::{ADDED_COLUMNS, Cells, Dialect, Sql, SqlStore, StoreError, Whereabouts};
-use quokka_core::{
-    CommandId, EntityId, EntityType, EventPosition, Head, Json, Partition, ShardCount, ShardId,
-    StoredEvent,
-};
+use quokka_core::{EntityId, EntityType, Partition, ShardCount, ShardId, StoredEvent};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 /// The size limit of one read.
 const BYTES_MAX: usize = 8 << 20;
-/// The number of index entries scanned per requested id.
-const ROWS_PER_ID: usize = 8;
 /// A row's commit time in microseconds, on MySQL and MariaDB.
 pub(super) const COMMIT_MICROS: &str =
     "TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at)";
@@ -100,108 +95,6 @@ impl Table {
         );
         Ok(store.select_everywhere(Sql::plain(select), BYTES_MAX).await?.concat())
     }
-}
-
-/// Returns some of the next entity ids in order, whether or not their entities exist, and at least
-/// one if any remains. An id with many rows is skipped in one step, because the next call starts
-/// after it.
-pub(crate) async fn ids_after(
-    store: &dyn SqlStore,
-    entity_type: &EntityType,
-    after: &EntityId,
-    limit: usize,
-) -> Result<Vec<EntityId>, StoreError> {
-    let (table, rows) = (by_version(store.dialect(), entity_type), limit * ROWS_PER_ID);
-    let text = format!(
-        "SELECT DISTINCT entity_id FROM (SELECT entity_id FROM {table} WHERE entity_id > ? \
-         ORDER BY entity_id LIMIT {rows}) AS part ORDER BY entity_id LIMIT {limit}"
-    );
-    let select = Sql { text, values: vec![after.as_str().into()] };
-    let pages = store.select_everywhere(select, usize::MAX).await?;
-    Ok(merged(pages, limit).iter().flatten().flatten().map(|id| EntityId::trusted(id)).collect())
-}
-
-/// The newest row of an entity, with its full state.
-#[derive(Debug, Clone)]
-pub struct NewestState {
-    /// Its position.
-    pub position: EventPosition,
-    /// The schema version of the state.
-    pub shape: u32,
-    /// The state.
-    pub state: Json,
-}
-
-/// Finds the state after an event that was committed at this time, without a read.
-pub(crate) type StateLookup<'c> = dyn Fn(&Head, i64) -> Option<Json> + Sync + 'c;
-
-/// Like [`ids_after`], with those states that one more index lookup finds. That is several times
-/// cheaper than reading them by id, which the caller must do for absent states, and for patched or
-/// large ones that are not in the cache. Needs the current table format.
-pub(crate) async fn states_after(
-    store: &dyn SqlStore,
-    entity_type: &EntityType,
-    after: &EntityId,
-    limit: usize,
-    cache: &StateLookup<'_>,
-) -> Result<Vec<(EntityId, Option<NewestState>)>, StoreError> {
-    let (table, rows) = (by_version(store.dialect(), entity_type), limit * ROWS_PER_ID);
-    let (join, time) = match store.dialect() {
-        Dialect::Sqlite => ("CROSS JOIN", "committed_at"),
-        Dialect::MySql | Dialect::MariaDb => ("STRAIGHT_JOIN", COMMIT_MICROS),
-    };
-    let state_max = BYTES_MAX / 2 / limit.max(1);
-    let text = format!(
-        "SELECT entity_id, CASE WHEN state_base IS NULL AND OCTET_LENGTH(state) <= {state_max} \
-         THEN state END, version, event_id, {time}, shape, handled_at, command_id \
-         FROM (SELECT entity_id AS id, MAX(version) AS high FROM (SELECT entity_id, version \
-         FROM {table} WHERE entity_id > ? ORDER BY entity_id, version LIMIT {rows}) AS part \
-         GROUP BY entity_id ORDER BY entity_id LIMIT {limit}) AS latest \
-         {join} {table} ON entity_id = latest.id AND version = latest.high"
-    );
-    let select = Sql { text, values: vec![after.as_str().into()] };
-    let mut pages = store.select_everywhere(select, usize::MAX).await?;
-    for page in &mut pages {
-        page.sort_unstable();
-        // The limit may have cut off the later versions of the last id.
-        page.last_mut().into_iter().for_each(|last| last.truncate(1));
-    }
-    let read = |cells: Cells| {
-        let mut cells = Reader(cells.into_iter());
-        let id = cells.entity_id()?;
-        if cells.0.len() == 0 {
-            return Ok((id, None));
-        }
-        let (state, position) = (cells.document("state")?, cells.position()?);
-        let shape = cells.optional("shape")?.unwrap_or(0);
-        let head = Head {
-            event_id: position.event_id,
-            entity_id: id,
-            version: position.version,
-            handled_at: cells.number("handled_at")?,
-            command_id: CommandId::trusted(&cells.text("command_id")?),
-        };
-        let state = state.or_else(|| cache(&head, position.committed_at));
-        Ok((head.entity_id, state.map(|state| NewestState { position, shape, state })))
-    };
-    merged(pages, limit).into_iter().map(read).collect()
-}
-
-/// A type's table, with a hint for its index of ids and versions.
-fn by_version(dialect: Dialect, entity_type: &EntityType) -> String {
-    let hint = if dialect == Dialect::Sqlite { "" } else { "FORCE INDEX (unique_version)" };
-    format!("`{}` {hint}", of_events(dialect, entity_type))
-}
-
-/// Merges the pages of several servers, which are sorted by the id in their first column.
-fn merged(pages: Vec<Vec<Cells>>, limit: usize) -> Vec<Cells> {
-    // A server may have more ids after the last one that it returned.
-    let end = pages.iter().filter_map(|page| page.last()?.first()).min().cloned();
-    let mut rows =
-        Vec::from_iter(pages.into_iter().flatten().filter(|row| row.first() <= end.as_ref()));
-    rows.sort();
-    rows.truncate(limit);
-    rows
 }
 
 /// The highest entity id that has a row, or the empty one.

@@ -35,8 +35,9 @@ use crate::sink::query::{
     Field, Group, GroupQuery, Index, Ordering, PartialGroup, Query, Test, position,
 };
 use crate::sink::{Sink, SinkError};
+use candidates::complete_rows;
 use condition::Condition;
-use evaluation::Evaluation;
+use evaluation::{Evaluation, Purpose};
 use groups::{GroupRange, Totals};
 use plan::Source;
 use std::borrow::Cow;
@@ -70,6 +71,15 @@ pub(crate) struct Pass {
     /// The position of the last row, if more remain.
     pub(crate) next: Option<Vec<Value>>,
     pub(crate) warnings: Vec<Warning>,
+    /// Whether some rows lacked columns: see [`Purpose::Sorting`].
+    has_partial_rows: bool,
+}
+
+impl Pass {
+    /// One that has examined no row, and continues at this position.
+    pub(crate) fn until(next: Option<Vec<Value>>) -> Pass {
+        Pass { next, ..Pass::default() }
+    }
 }
 
 impl ScanPage<Document> {
@@ -184,13 +194,20 @@ impl Scan {
                 items.push(stored(row));
                 items.len() < limit && bytes < RESULT_BYTES_MAX
             };
-            let Pass { scanned, next, warnings } =
+            let Pass { scanned, next, warnings, .. } =
                 self.page(fields, sink, after, budget, keep).await?;
             return Ok(ScanPage { items, next, scanned: Some(scanned), warnings });
         };
         let after = after.map(|after| SortKey::at(after, directions(order)));
         let keep = |row: Document| (row.weight(), stored(row));
-        self.sort(fields, sink, First::new(after, limit), budget, keep).await
+        let mut first = First::new(after, limit);
+        let pass = self.sort(fields, sink, &mut first, budget, keep).await?;
+        let has_partial_rows = pass.has_partial_rows;
+        let mut page = first.finish(pass)?;
+        if has_partial_rows {
+            Box::pin(complete_rows(sink, &mut page.items)).await?;
+        }
+        Ok(page)
     }
 
     /// Returns a page without items, whose cursor is after the first rows.
@@ -202,8 +219,9 @@ impl Scan {
         budget: &Budget,
     ) -> Result<ScanPage<Document>, SinkError> {
         let (next, scanned, warnings) = if self.source.sorted.is_some() {
-            let page =
-                self.sort(fields, sink, First::new(None, count), budget, |_| (0, ())).await?;
+            let mut first = First::new(None, count);
+            let pass = self.sort(fields, sink, &mut first, budget, |_| (0, ())).await?;
+            let page = first.finish(pass)?;
             (page.next, page.scanned, page.warnings)
         } else {
             let mut left = count;
@@ -225,10 +243,10 @@ impl Scan {
         &self,
         fields: &Fields,
         sink: &dyn Sink,
-        mut first: First<T>,
+        first: &mut First<T>,
         budget: &Budget,
         keep: impl Fn(Document) -> (usize, T) + Sync,
-    ) -> Result<ScanPage<T>, SinkError> {
+    ) -> Result<Pass, SinkError> {
         let order = self.order();
         let offer = |row: Document| {
             let key = SortKey::at(position(&row, order), directions(order));
@@ -236,8 +254,7 @@ impl Scan {
             first.offer(key, bytes, item);
             true
         };
-        let pass = self.all((fields, None), sink, budget, offer).await?;
-        first.finish(pass)
+        self.all(fields, Purpose::Sorting, sink, budget, offer).await
     }
 
     /// Passes the matching rows, with their virtual columns, to `visit`. It may return false to
@@ -250,7 +267,7 @@ impl Scan {
         visit: impl FnMut(Document) -> bool + Send,
     ) -> Result<Pass, SinkError> {
         if self.is_sorted() {
-            return self.all((fields, None), sink, budget, visit).await;
+            return self.all(fields, Purpose::Rows, sink, budget, visit).await;
         }
         self.page(fields, sink, None, budget, visit).await
     }
@@ -321,7 +338,7 @@ impl Scan {
             is_within_limits = totals.add(&row);
             matches!(is_within_limits, Ok(true))
         };
-        let pass = self.all((fields, Some(query)), sink, budget, add).await;
+        let pass = self.all(fields, Purpose::Groups(query), sink, budget, add).await;
         if !is_within_limits? {
             return Err(SinkError::Refused(format!(
                 "one document has too many groups, or too large ones: {}",
@@ -334,7 +351,8 @@ impl Scan {
     /// Visits the matching rows in any order, and fails unless it reaches the last candidate.
     async fn all(
         &self,
-        (fields, groups): (&Fields, Option<&GroupQuery>),
+        fields: &Fields,
+        purpose: Purpose<'_>,
         sink: &dyn Sink,
         budget: &Budget,
         mut visit: impl FnMut(Document) -> bool + Send,
@@ -345,7 +363,7 @@ impl Scan {
             source.to_mut().plan = Query::all_by_key(0).plan;
         }
         let columns = self.virtual_columns(fields);
-        let evaluation = Evaluation::new(self, &source, groups, &columns, budget);
+        let evaluation = Evaluation::new(self, &source, purpose, &columns, budget);
         match evaluation.run(sink, None, &mut visit).await? {
             pass @ Pass { next: None, .. } => Ok(pass),
             Pass { .. } => Err(budget.incomplete(fields, &self.advice)),
@@ -363,7 +381,7 @@ impl Scan {
         mut visit: impl FnMut(Document) -> bool + Send,
     ) -> Result<Pass, SinkError> {
         let columns = self.virtual_columns(fields);
-        let evaluation = Evaluation::new(self, &self.source, None, &columns, budget);
+        let evaluation = Evaluation::new(self, &self.source, Purpose::Rows, &columns, budget);
         evaluation.run(sink, after, &mut visit).await
     }
 

@@ -11,9 +11,8 @@ use quokka_core::{EntityId, EventPosition, Head, Json, LoadedEntity, StoredEvent
 use quokka_handler::job_filter::{JobFilter, Subject};
 use quokka_handler::{Handlers, Targets, system_commands};
 use quokka_platform::task;
-use quokka_storage::log::DocumentScan;
+use quokka_storage::log::{DocumentScan, NewestState};
 use quokka_storage::store::StoreError;
-use quokka_storage::store::scan::NewestState;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -9,8 +9,9 @@ use super::{Budget, PAGE};
 use crate::definition::value::Value;
 use crate::query::states;
 use crate::rows::merge::Document;
-use crate::sink::query::{Index, Query, position};
+use crate::sink::query::{Field, Index, Query, Test, position};
 use crate::sink::{Fetch, Sink, SinkError};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The most rows of a page, and the size that it aims for.
@@ -27,7 +28,6 @@ pub(super) struct Candidates<'s> {
     without_branches: Option<Arc<dyn Sink>>,
     /// The query of the next page.
     query: Query,
-    fetch: Fetch,
     columns: &'s VirtualColumns<'s>,
     budget: &'s Budget,
     /// How much it has read.
@@ -49,7 +49,6 @@ impl<'s> Candidates<'s> {
         sink: &'s dyn Sink,
         source: &'s Source,
         after: Option<Vec<Value>>,
-        fetch: Fetch,
         columns: &'s VirtualColumns<'s>,
         budget: &'s Budget,
     ) -> Candidates<'s> {
@@ -60,7 +59,6 @@ impl<'s> Candidates<'s> {
             source,
             without_branches: None,
             query,
-            fetch,
             columns,
             budget,
             rows: 0,
@@ -70,20 +68,28 @@ impl<'s> Candidates<'s> {
     }
 
     /// Returns `None` after the last page, or the most rows that a scan may read.
-    pub(super) async fn next_page(&mut self) -> Result<Option<CandidatePage>, SinkError> {
+    pub(super) async fn next_page(
+        &mut self,
+        fetch: Fetch,
+    ) -> Result<Option<CandidatePage>, SinkError> {
         self.query.limit = self.query.limit.min(self.budget.rows_max() - self.rows);
         if !self.has_more || self.query.limit == 0 {
             return Ok(None);
         }
-        let page = self.read().await?;
+        let page = self.read(fetch).await?;
         self.advance(&page);
         Ok(Some(page))
     }
 
-    async fn read(&self) -> Result<CandidatePage, SinkError> {
+    /// How many pages it has read.
+    pub(super) fn pages(&self) -> usize {
+        self.pages
+    }
+
+    async fn read(&self, fetch: Fetch) -> Result<CandidatePage, SinkError> {
         let sink = self.without_branches.as_deref().unwrap_or(self.sink);
         let fields = self.columns.fields;
-        let mut page = sink.find(&self.query, self.fetch).await?;
+        let mut page = sink.find(&self.query, fetch).await?;
         let mut has_states = fields.needs_states();
         if !has_states && page.documents.iter().any(|row| self.columns.may_be_date(row)) {
             page = sink.find(&self.query, Fetch::Values).await?;
@@ -112,6 +118,30 @@ impl<'s> Candidates<'s> {
             self.query.plan.index = Some(Index::Key);
         }
     }
+}
+
+/// Reads all stored columns of rows again. The sink must still be in their snapshot.
+pub(super) async fn complete_rows(sink: &dyn Sink, rows: &mut [Document]) -> Result<(), SinkError> {
+    let without_branches = sink.among(Vec::new());
+    let sink = without_branches.as_deref().unwrap_or(sink);
+    let mut missing = BTreeMap::new();
+    for row in rows {
+        missing.insert(row.key.clone(), row);
+    }
+    while !missing.is_empty() {
+        let keys = missing.keys().take(PAGE).cloned().map(Value::Text).collect();
+        let mut query = Query::all_by_key(PAGE);
+        query.filter.tests.push((Field::Key, Test::OneOf(keys)));
+        let found = sink.find(&query, Fetch::Values).await?.documents;
+        if found.is_empty() {
+            return Err(SinkError::new("a row has disappeared from the snapshot of a scan"));
+        }
+        for Document { key, values, .. } in found {
+            let Some(row) = missing.remove(&key) else { continue };
+            row.values.splice(..values.len(), values);
+        }
+    }
+    Ok(())
 }
 
 /// The number of rows for the page after one of this size.

@@ -32,8 +32,7 @@ const STEP_BYTES: usize = 16;
 pub(super) struct Evaluation<'s> {
     scan: &'s Scan,
     source: &'s Source,
-    /// What the rows are read for, unless they are the result.
-    groups: Option<&'s GroupQuery>,
+    purpose: Purpose<'s>,
     columns: &'s VirtualColumns<'s>,
     budget: &'s Budget,
     observed: Observed,
@@ -42,6 +41,17 @@ pub(super) struct Evaluation<'s> {
     last: Option<Vec<Value>>,
     /// Whether a slice has taken all its time, so that the size of rows underestimates their work.
     is_slow: bool,
+}
+
+/// What the matching rows are needed for.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose<'s> {
+    /// They are the result.
+    Rows,
+    /// Few of them are the result. After the first page, they may have only their states and the
+    /// columns that the query names.
+    Sorting,
+    Groups(&'s GroupQuery),
 }
 
 /// How the evaluation of some rows has ended.
@@ -55,14 +65,14 @@ impl<'s> Evaluation<'s> {
     pub(super) fn new(
         scan: &'s Scan,
         source: &'s Source,
-        groups: Option<&'s GroupQuery>,
+        purpose: Purpose<'s>,
         columns: &'s VirtualColumns<'s>,
         budget: &'s Budget,
     ) -> Evaluation<'s> {
         Evaluation {
             scan,
             source,
-            groups,
+            purpose,
             columns,
             budget,
             observed: Observed::new(columns.fields),
@@ -83,14 +93,17 @@ impl<'s> Evaluation<'s> {
         let Evaluation { source, columns, budget, .. } = self;
         let begin_step =
             || budget.partitions.as_ref().map(|it| it.log().throttle(Background::QueryScan));
-        let mut candidates = Candidates::new(sink, source, after, self.fetch(), columns, budget);
+        let fetch = self.fetch();
+        let first = if matches!(self.purpose, Purpose::Sorting) { Fetch::Values } else { fetch };
+        let mut candidates = Candidates::new(sink, source, after, columns, budget);
         let mut step = begin_step();
-        let mut next = candidates.next_page().await?;
+        let mut next = candidates.next_page(first).await?;
         let mut has_more = false;
         while let Some(page) = next.take() {
             // The first page may be enough.
             let reads_ahead = self.scanned > 0;
-            let ahead = async { if reads_ahead { candidates.next_page().await } else { Ok(None) } };
+            let ahead =
+                async { if reads_ahead { candidates.next_page(fetch).await } else { Ok(None) } };
             let end = self.scanned + page.rows.len();
             has_more = page.has_more;
             // Abandoning the statement would end the snapshot, which the query may still need.
@@ -99,22 +112,24 @@ impl<'s> Evaluation<'s> {
             if progress? == Progress::Stopped || !has_more {
                 break;
             }
-            next = if reads_ahead { ahead? } else { candidates.next_page().await? };
+            next = if reads_ahead { ahead? } else { candidates.next_page(fetch).await? };
             if let Some(step) = step.take() {
                 step.pause().await;
             }
             step = begin_step();
         }
-        Ok(self.into_pass(has_more))
+        let has_partial_rows = first != fetch && candidates.pages() > 1;
+        Ok(Pass { has_partial_rows, ..self.into_pass(has_more) })
     }
 
     fn into_pass(self, has_more: bool) -> Pass {
-        let Evaluation { scan, groups, columns, observed, scanned, last, .. } = self;
+        let Evaluation { scan, purpose, columns, observed, scanned, last, .. } = self;
+        let groups = if let Purpose::Groups(groups) = purpose { Some(groups) } else { None };
         let warnings = match scanned {
             0 => Vec::new(),
             _ => observed.warnings(columns.fields, &scan.condition, (&scan.keys, groups)),
         };
-        Pass { scanned, next: last.filter(|_| has_more), warnings }
+        Pass { scanned, next: last.filter(|_| has_more), warnings, has_partial_rows: false }
     }
 
     /// The columns that it needs of each candidate.
@@ -123,12 +138,21 @@ impl<'s> Evaluation<'s> {
         let definition = &fields.definition;
         // The log is searched for a state by the other metadata of its row.
         let loads_states = definition.omits_states && fields.needs_states();
-        let Some(groups) = self.groups.filter(|_| !loads_states) else { return Fetch::Values };
-        let mut used = self.scan.keys.clone();
-        used.extend(groups.by.iter().copied().map(Field::Column));
-        used.extend(groups.figures.iter().map(|(_, column)| Field::Column(*column)));
-        self.scan.condition.for_each_check(&mut |field, _| used.push(field));
         let column = |name: &str| definition.column(name).map(|(at, _)| Field::Column(at));
+        let mut used = self.scan.keys.clone();
+        match self.purpose {
+            Purpose::Groups(groups) if !loads_states => {
+                used.extend(groups.by.iter().copied().map(Field::Column));
+                used.extend(groups.figures.iter().map(|(_, column)| Field::Column(*column)));
+            }
+            // The size of the state decides where the page ends.
+            Purpose::Sorting if fields.is_type() && !definition.omits_states => {
+                used.extend(column(STATE));
+                used.extend(self.scan.order().iter().map(|ordering| ordering.field));
+            }
+            Purpose::Rows | Purpose::Sorting | Purpose::Groups(_) => return Fetch::Values,
+        }
+        self.scan.condition.for_each_check(&mut |field, _| used.push(field));
         for computed in fields.paths() {
             match computed.source {
                 fields::Source::State { .. } => used.extend(column(STATE)),

@@ -108,7 +108,7 @@ mod tests {
         for end in ends.chars() {
             first.offer(key(vec![Value::Text(format!("{}{end}", "é".repeat(300)))]), 0, end);
         }
-        first.finish(Pass { scanned: 0, next: None, warnings: Vec::new() })
+        first.finish(Pass::default())
     }
 
     #[test]

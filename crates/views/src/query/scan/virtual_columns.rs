@@ -30,8 +30,6 @@ pub(super) struct Computed<'r> {
     pub(crate) located: Vec<Located<'r>>,
     /// A path that leads through arrays has an array of all that it reaches.
     pub(crate) values: Vec<Value>,
-    /// The size of their JSON. Nested fields overlap, so that can be many times that of the state.
-    pub(crate) bytes: usize,
 }
 
 fn is_in_state(fields: &Fields, field: Field) -> bool {
@@ -62,7 +60,8 @@ impl<'q> VirtualColumns<'q> {
         VirtualColumns { fields, state, paths, steps, keys, words }
     }
 
-    /// Returns `None` if their size would exceed `bytes_max`.
+    /// Returns `None` if their size would exceed `bytes_max`. Nested fields overlap, so that can be
+    /// many times that of the state.
     pub(super) fn compute<'r>(&self, row: &'r Document, bytes_max: usize) -> Option<Computed<'r>> {
         let state = self.state.map(|column| &row.values[column]);
         let state = if let Some(Value::Json(state)) = state { state } else { "null" };
@@ -101,7 +100,7 @@ impl<'q> VirtualColumns<'q> {
             };
             values.push(value);
         }
-        Some(Computed { located, values, bytes })
+        Some(Computed { located, values })
     }
 
     /// Whether the period of a row depends on whether its time is a plain date, which only its

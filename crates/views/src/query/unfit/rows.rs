@@ -216,7 +216,7 @@ impl Merge<'_> {
                 wants_more = visit(row);
             }
             if !wants_more || left == 0 || query.after.is_none() || self.budget.is_spent() {
-                return Ok(Pass { next: query.after, ..Pass::default() });
+                return Ok(Pass::until(query.after));
             }
             query.limit = limit.max(PAGE).min(left);
         }

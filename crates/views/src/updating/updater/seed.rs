@@ -5,8 +5,9 @@
 //! cut that was read after the copy. A slower copy on another node then changes nothing. An
 //! interrupted copy resumes at its [`Checkpoint`].
 //!
-//! A newest state may be stored as many patches. After a change of the definition, the rows of the
-//! previous generation therefore serve as a cache. A plain rebuild trusts only the log.
+//! Small states with short histories are read along with their ids. Others may be stored as many
+//! patches, so after a change of the definition, the rows of the previous generation serve as a
+//! cache for them. A plain rebuild trusts only the log.
 
 use super::reading::offsets_at;
 use super::{BYTES_MAX, EVENTS_MAX, Parts, Stopped, Updater, types_of};
@@ -15,11 +16,9 @@ use crate::collection::documents;
 use crate::definition::value::Value;
 use crate::rows::merge::Document;
 use crate::sink::{Offset, Read};
-use quokka_core::{
-    CommandId, CommandName, EntityId, EntityType, Event, EventOutcome, EventPosition, Json,
-    Partition, ShardId, StoredEvent,
-};
-use quokka_storage::log::{DocumentScan, Entry};
+use quokka_core::{EntityId, EntityType, EventPosition, Json, Partition, ShardId, StoredEvent};
+use quokka_storage::log::{DocumentScan, Entry, NewestState};
+use quokka_storage::store::StoreError;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -43,6 +42,8 @@ struct Page {
     events: u64,
     /// The fence under which it was read.
     fence: u64,
+    /// See [`DocumentScan::suits_listing`].
+    suits_listing: bool,
 }
 
 impl Seed {
@@ -110,13 +111,13 @@ impl Updater {
         let (entity_type, after) = (seed.entity_type.clone(), seed.copied.last.clone());
         let page = match seed.ahead.take().filter(|page| page.fence == self.fence.number) {
             Some(page) => page,
-            None => self.newest_after(&entity_type, &after).await?,
+            None => self.newest_after(&entity_type, &after, false).await?,
         };
         let Some(last) = page.last else {
             return self.end_seed().await.map(|()| 1);
         };
-        let (letters, ahead) =
-            tokio::join!(self.copy(&page.entries), self.newest_after(&entity_type, &last));
+        let reading = self.newest_after(&entity_type, &last, page.suits_listing);
+        let (letters, ahead) = tokio::join!(self.copy(&page.entries), reading);
         self.add_dead_letters(&letters?).await?;
         if let Some(seed) = &mut self.seed {
             seed.copied = Copied { last, events: seed.copied.events + page.events };
@@ -138,21 +139,26 @@ impl Updater {
         &self,
         entity_type: &EntityType,
         after: &EntityId,
+        lists_states: bool,
     ) -> Result<Page, Stopped> {
-        let (store, log) = (&*self.parts.store, self.parts.tail.log());
-        let mut ids =
-            DocumentScan::after(entity_type, after.as_str()).ids(store, EVENTS_MAX).await?;
-        let mut found = self.cached(entity_type, &mut ids).await?;
-        let known: HashSet<&EntityId> = found.iter().map(|it| &it.event.entity_id).collect();
-        let missing: Vec<EntityId> = ids.iter().filter(|id| !known.contains(id)).cloned().collect();
-        let mut last = ids.pop();
-        if !missing.is_empty() {
-            let read = log.entities(entity_type, &missing, BYTES_MAX).await?;
-            if read.len() < missing.len() {
-                last = missing[..read.len()].last().cloned();
+        let log = self.parts.tail.log();
+        let listed = self.list_after(entity_type, after, lists_states).await?;
+        let mut last = listed.last().map(|(id, _)| id.clone());
+        let mut found = Vec::new();
+        let mut unlisted = Vec::new();
+        for (id, state) in listed {
+            match state {
+                Some(state) => found.push(state.into_event(id)),
+                None => unlisted.push(id),
             }
-            found.extend(read.into_iter().flatten());
         }
+        let count = unlisted.len();
+        found.extend(self.read_by_id(entity_type, &mut unlisted).await?);
+        if unlisted.len() < count {
+            last = unlisted.pop();
+        }
+        found.retain(|it| Some(&it.event.entity_id) <= last.as_ref());
+        let suits_listing = DocumentScan::suits_listing(&found);
         // A deleted entity gets a deleted row, because an earlier or concurrent copy may have seen
         // it alive. An archived deletion is older than any copy.
         let catalog = log.catalog();
@@ -168,10 +174,43 @@ impl Updater {
             let shard = log.shards().shard_of(&stored.event.entity_id);
             Arc::new(Entry::new(Partition { entity_type: entity_type.clone(), shard }, stored))
         };
-        let is_covered = |it: &&StoredEvent| Some(&it.event.entity_id) <= last.as_ref();
-        let events = found.iter().filter(is_covered).map(|it| it.event.version).sum();
+        let events = found.iter().map(|it| it.event.version).sum();
         let entries = found.into_iter().filter(may_have_row).map(entry).collect();
-        Ok(Page { entries, last, events, fence: self.fence.number })
+        Ok(Page { entries, last, events, fence: self.fence.number, suits_listing })
+    }
+
+    async fn list_after(
+        &self,
+        entity_type: &EntityType,
+        after: &EntityId,
+        lists_states: bool,
+    ) -> Result<Vec<(EntityId, Option<NewestState>)>, StoreError> {
+        let (store, log) = (&*self.parts.store, self.parts.tail.log());
+        if lists_states {
+            return log.states_after(store, entity_type, after, EVENTS_MAX, &|_, _| None).await;
+        }
+        let ids = DocumentScan::after(entity_type, after.as_str()).ids(store, EVENTS_MAX).await?;
+        Ok(ids.into_iter().map(|id| (id, None)).collect())
+    }
+
+    /// The newest events of these entities, and perhaps of later ones if it shortens `ids` because
+    /// they are too large to read at once.
+    async fn read_by_id(
+        &self,
+        entity_type: &EntityType,
+        ids: &mut Vec<EntityId>,
+    ) -> Result<Vec<StoredEvent>, Stopped> {
+        let mut found = self.cached(entity_type, ids).await?;
+        let known: HashSet<&EntityId> = found.iter().map(|it| &it.event.entity_id).collect();
+        let missing: Vec<EntityId> = ids.iter().filter(|id| !known.contains(id)).cloned().collect();
+        if !missing.is_empty() {
+            let read = self.parts.tail.log().entities(entity_type, &missing, BYTES_MAX).await?;
+            if let Some(unread) = missing.get(read.len()) {
+                ids.retain(|id| id < unread);
+            }
+            found.extend(read.into_iter().flatten());
+        }
+        Ok(found)
     }
 
     /// The newest events of those entities whose rows in the previous generation are up to date.
@@ -202,28 +241,11 @@ impl Updater {
                 ] => {
                     let position = position
                         .filter(|it| (it.version as i64, it.committed_at) == (*version, *time))?;
-                    Some(with_state(id, position, Json::trusted(state.clone()), *shape as u32))
+                    let state = Json::trusted(state.clone());
+                    Some(NewestState { position, shape: *shape as u32, state }.into_event(id))
                 }
                 _ => None,
             };
         Ok(rows.iter().zip(stored).zip(positions).filter_map(event).collect())
     }
-}
-
-/// An event with only what a generated view reads.
-fn with_state(
-    entity_id: EntityId,
-    position: EventPosition,
-    state: Json,
-    shape: u32,
-) -> StoredEvent {
-    let event = Event {
-        command_id: CommandId::trusted(""),
-        command: CommandName::trusted(""),
-        outcome: EventOutcome::Accepted,
-        state: Some(state),
-        shape,
-        ..Event::empty(position.event_id, entity_id, position.version)
-    };
-    StoredEvent { event, committed_at: position.committed_at }
 }
