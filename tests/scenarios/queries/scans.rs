@@ -221,8 +221,8 @@ async fn bounded_scans_limit_the_copies_of_nested_fields() {
     );
     let sorted = format!("entities/item?limit=1&order={}", paths.join(","));
     has(&node.get(&sorted).await, 200, r#""scanned":5"#);
-    let larger = (0..9).fold(json!("x".repeat(1_100_000)), |inner, _| json!({"a": inner}));
-    node.put_items([("i5".into(), larger)]).await;
+    let more = (0..8).fold(json!({"b": "x".repeat(100_000)}), |inner, _| json!({"a": inner}));
+    node.ok("item/i0/patch", more).await;
     has(&node.get(&sorted).await, 400, "exceed 8 MiB in one document");
 }
 
