@@ -1,6 +1,8 @@
 //! The budget of scans, the fields that queries can name, and live queries.
 
 use super::*;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 fn numbered(count: usize) -> impl Iterator<Item = (String, Value)> {
     (0..count)
@@ -135,6 +137,26 @@ async fn bounded_scans_stop_at_their_timeout() {
         ids(&node.pages("entities/item?n[in]=0,2500,4999").await),
         ["i0000", "i2500", "i4999"]
     );
+}
+
+#[tokio::test]
+async fn bounded_a_scan_ends_when_its_client_leaves() {
+    let (db, code) = (TestDb::sqlite().unwrap(), items("export const query = {};"));
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    // Each document is in 40,000 groups, so the scan would take minutes.
+    let numbers = Vec::from_iter(0..200);
+    node.put_items((0..2000).map(|n| (format!("i{n}"), json!({"a": numbers, "b": numbers})))).await;
+    for accept in ["application/json", "text/csv"] {
+        let mut client =
+            TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
+        let head = format!("GET /v1/entities/item?by=a,b HTTP/1.1\r\nhost: x\r\naccept: {accept}");
+        client.write_all(format!("{head}\r\n\r\n").as_bytes()).await.unwrap();
+        client.shutdown().await.unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        assert!(response.contains("the connection was closed during the scan"), "{response}");
+    }
 }
 
 #[tokio::test]

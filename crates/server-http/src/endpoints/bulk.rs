@@ -89,7 +89,7 @@ pub(crate) async fn run(context: Context<'_>, body: impl RequestBody) -> HttpRes
         let (completed, unwritten) = mpsc::unbounded_channel();
         let (texts, made) = mpsc::channel(1);
         let (activity, is_full) = (LastActivity::now(), CancellationToken::new());
-        let window = Window::new(app.partitions.log().pacer(), &shared.bulk_step);
+        let window = Window::new(app.partitions.log().pacer());
         let budget = body.size_hint().exact().is_some().then(|| shared.disk_budget.clone());
         let outbox = Outbox {
             chunks,

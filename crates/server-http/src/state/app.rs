@@ -34,7 +34,6 @@ use quokka_storage::log::archive::Archive;
 use quokka_views::Views;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -130,8 +129,6 @@ pub(crate) struct Shared {
     pub(crate) node: HeaderValue,
     pub(crate) requests: RequestMetrics,
     pub(crate) disk_budget: Arc<DiskBudget>,
-    /// The number of lines in the last step of a bulk request.
-    pub(crate) bulk_step: AtomicUsize,
     pub(crate) rates: Arc<Rates>,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) quotas: Arc<Quotas>,
@@ -174,7 +171,6 @@ impl Shared {
             node,
             requests,
             disk_budget: Arc::new(DiskBudget::new(options.bulk_spill_max)),
-            bulk_step: AtomicUsize::new(0),
             rates: Arc::new(Rates::new(options.caller_rate)),
             subscriptions: Subscriptions::default(),
             quotas: Quotas::new(options.unread_max),

@@ -2,21 +2,17 @@
 //!
 //! The lines run in steps, whose size follows the node's pace. The steps overlap, so that the
 //! queues never run empty, but a step completes before a pause. The first lines belong to no step,
-//! so a small request never pauses. A large load is usually a series of requests, so each begins
-//! with the size that the last step had.
+//! so a small request never pauses.
 
 use crate::protocol::Gone;
 use quokka_platform::pacing::{Background, Pacer, STEP_ITEMS_MIN, Throttle};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The maximum number of lines in flight.
 const LINES_MAX: usize = 4096;
 /// The maximum total size of the lines in flight. A single line may be longer.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The most lines in flight before the first step has ended, if there are clients.
-const FIRST_LINES_MAX: usize = 512;
 
 pub(super) struct Window<'p> {
     pacer: &'p Arc<Pacer>,
@@ -24,8 +20,6 @@ pub(super) struct Window<'p> {
     bytes: Arc<Semaphore>,
     /// The most lines in a step, and in flight.
     size: usize,
-    /// The `size` after the last step of any request.
-    last_size: &'p AtomicUsize,
     step: Option<Step>,
     /// How many more lines run before the first step.
     unpaced: usize,
@@ -43,14 +37,12 @@ pub(super) struct Share {
 }
 
 impl<'p> Window<'p> {
-    pub(super) fn new(pacer: &'p Arc<Pacer>, last_size: &'p AtomicUsize) -> Window<'p> {
-        let beside_clients = last_size.load(Relaxed).clamp(STEP_ITEMS_MIN, FIRST_LINES_MAX);
+    pub(super) fn new(pacer: &'p Arc<Pacer>) -> Window<'p> {
         Window {
             pacer,
             lines: Arc::new(Semaphore::new(LINES_MAX)),
             bytes: Arc::new(Semaphore::new(BYTES_MAX)),
-            size: if pacer.pace().has_clients { beside_clients } else { LINES_MAX },
-            last_size,
+            size: if pacer.pace().has_clients { STEP_ITEMS_MIN } else { LINES_MAX },
             step: None,
             unpaced: STEP_ITEMS_MIN,
         }
@@ -101,7 +93,6 @@ impl<'p> Window<'p> {
             self.until_in_flight(0).await;
         }
         self.size = throttle.next_size(self.size, lines).min(LINES_MAX);
-        self.last_size.store(self.size, Relaxed);
         if is_pause_due {
             throttle.pause().await;
         }
@@ -131,8 +122,7 @@ mod tests {
         pacer.set_pace(Pace { share, step, has_clients: true, limit: None });
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let send = async move {
-            let last_size = AtomicUsize::new(0);
-            let mut window = Window::new(&pacer, &last_size);
+            let mut window = Window::new(&pacer);
             for _ in 0..10_000 {
                 let Ok(share) = window.share(100).await else { unreachable!() };
                 assert!(sender.send(share).is_ok());
@@ -155,19 +145,5 @@ mod tests {
     async fn steps_overlap_unless_a_pause_is_due() {
         assert_eq!(count_gaps(1.0).await, 0);
         assert!(count_gaps(0.5).await >= 10);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_request_begins_with_the_size_of_the_last_step() {
-        let pacer = Arc::<Pacer>::default();
-        pacer.set_pace(Pace { has_clients: true, ..Pace::FULL });
-        let last_size = AtomicUsize::new(0);
-        let mut first = Window::new(&pacer, &last_size);
-        assert_eq!(first.size, STEP_ITEMS_MIN);
-        for _ in 0..3000 {
-            assert!(first.share(100).await.is_ok());
-        }
-        first.finish().await;
-        assert_eq!(Window::new(&pacer, &last_size).size, FIRST_LINES_MAX);
     }
 }

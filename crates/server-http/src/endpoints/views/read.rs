@@ -6,6 +6,7 @@ use super::{csv, document, subscribe};
 use crate::context::Context;
 use crate::endpoints::{documents, listing, unique};
 use crate::protocol::{Code, HttpResult, Media, Problem, RequestBody, body, request, uncached};
+use crate::transport::Client;
 use hyper::Method;
 use hyper::http::request::Parts;
 use quokka_core::Json;
@@ -13,7 +14,11 @@ use quokka_platform::access::Right;
 use quokka_views::collection::documents::{type_of, view_of};
 use quokka_views::offload::offload;
 use quokka_views::query::compile::min_syntax;
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// A client that half-closes its connection still gets the result of a scan that ends this soon.
+const WATCHED_AFTER: Duration = Duration::from_secs(1);
 
 /// `GET /v1/views/{view}` and `GET /v1/views/{view}/{key}`.
 pub(crate) async fn read_view(context: Context<'_>, name: &str, key: Option<&str>) -> HttpResult {
@@ -111,7 +116,12 @@ async fn query(context: Context<'_>, view: &str, text: &QueryText, media: Media)
         let epoch = app.views.epoch();
         let (generation, parameters) = page::prepare(app, access, view, text).await?;
         let page = Page::new(generation.clone(), access, parameters)?;
-        let response = respond(context, page, media).await;
+        let is_scan = page.selects().any(|select| select.scan_advice().is_some());
+        let response = tokio::select! {
+            biased;
+            response = respond(context, page, media) => response,
+            problem = client_left(parts), if is_scan => return Err(problem),
+        };
         // The rows of a replaced generation may have been removed before they were read.
         if page::is_replaced(app, &generation) {
             continue;
@@ -131,4 +141,11 @@ async fn respond(context: Context<'_>, page: Page, media: Media) -> HttpResult {
     // slot.
     let turn = context.page_turn().await?;
     Ok(turn.with(uncached(body::response(page.read(context.app).await?))))
+}
+
+/// Returns once the client of a long scan has closed its end of the connection.
+async fn client_left(parts: &Parts) -> Problem {
+    sleep(WATCHED_AFTER).await;
+    Client::of(parts).watch().left().await;
+    Problem::invalid_request("the connection was closed during the scan")
 }

@@ -13,18 +13,20 @@ use crate::sink::query::{Field, Index, Query, Test, position};
 use crate::sink::{Fetch, Sink, SinkError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// The most rows of a page, and the size that it aims for.
 const PAGE_ROWS_MAX: usize = 4000;
 const PAGE_BYTES: usize = 4 << 20;
-/// For each page of an unordered source, the sink sorts all remaining entries. After this many, it
-/// is likely to be cheaper to read the rest of the table.
+/// For each page of an unordered source, the sink sorts all remaining entries. After this many, or
+/// one that has taken this long, it is likely to be cheaper to read the rest of the table.
 const SORTED_PAGES_MAX: usize = 12;
+const SORTING_TIME_MAX: Duration = Duration::from_millis(200);
 
 pub(super) struct Candidates<'s> {
     sink: &'s dyn Sink,
     source: &'s Source,
-    /// Replaces the sink after [`SORTED_PAGES_MAX`].
+    /// Replaces the sink once an unordered source has proved costly.
     without_branches: Option<Arc<dyn Sink>>,
     /// The query of the next page.
     query: Query,
@@ -76,8 +78,13 @@ impl<'s> Candidates<'s> {
         if !self.has_more || self.query.limit == 0 {
             return Ok(None);
         }
+        let began = Instant::now();
         let page = self.read(fetch).await?;
         self.advance(&page);
+        let is_costly = self.pages >= SORTED_PAGES_MAX || began.elapsed() > SORTING_TIME_MAX;
+        if self.source.is_unordered && is_costly && !self.budget.limits_rows() {
+            self.leave_branches();
+        }
         Ok(Some(page))
     }
 
@@ -111,9 +118,11 @@ impl<'s> Candidates<'s> {
         self.query.after = rows.last().map(|last| position(last, &self.query.plan.order));
         let bytes = rows.iter().map(Document::weight).sum();
         self.query.limit = next_limit(rows.len(), bytes);
-        if self.source.is_unordered && self.pages == SORTED_PAGES_MAX && !self.budget.limits_rows()
-        {
-            // Such a source is read in the order of the keys, so its cursor stays valid.
+    }
+
+    /// An unordered source is read in the order of the keys, so its cursor stays valid.
+    fn leave_branches(&mut self) {
+        if self.without_branches.is_none() {
             self.without_branches = self.sink.among(Vec::new());
             self.query.plan.index = Some(Index::Key);
         }
