@@ -26,7 +26,7 @@ from plants import damages, plants
 
 LISTS = ["query_results", "token_queries", "view_keys"]
 STATEMENTS = [
-    r"^SELECT DISTINCT entity_id FROM \(",  # a rebuild lists the entities to copy
+    r"^SELECT entity_id FROM .* WHERE entity_id > ",  # a rebuild lists the entities to copy
     r"(INSERT|UPDATE) .*quokka_v\d+__",
     "VIEW quokka_documents_",
 ]
