@@ -1,7 +1,7 @@
 //! The change feed over HTTP: pages, long polls, streams and limits.
 
 use crate::support::follow::{Chain, Stream};
-use crate::support::quokka::{Server, client, get, post, send};
+use crate::support::quokka::{Server, client, get, patient_client, post, send};
 use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
 use quokka_platform::task;
 use serde_json::Value;
@@ -356,7 +356,7 @@ async fn slow_readers_get_everything(db: TestDb) {
             )
         })
         .collect();
-    let bulk = client()
+    let bulk = patient_client()
         .post(format!("{base}/v1/commands"))
         .header("content-type", "application/x-ndjson")
         .body(lines);
