@@ -8,7 +8,7 @@ CREATE TABLE IF NOT EXISTS {table} (
   command_name    VARCHAR(48) CHARACTER SET ascii COLLATE ascii_bin NOT NULL COMMENT 'what was asked for',
   outcome         ENUM('accepted', 'rejected') CHARACTER SET ascii COLLATE ascii_bin NOT NULL COMMENT 'what the handler decided',
   handler_version VARCHAR(64) CHARACTER SET ascii COLLATE ascii_bin NOT NULL COMMENT 'hash of the code that decided',
-  request         LONGTEXT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NULL COMMENT 'JSON; NULL where there was none',
+  request         LONGTEXT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NULL COMMENT 'JSON; NULL where there was none; = where it is the same as state',
   response        LONGTEXT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL COMMENT 'JSON: the answer, or the rejection',
   state           LONGTEXT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NULL COMMENT 'JSON: the state after the event, whole or as a change; NULL where the entity does not exist',
   handled_at      BIGINT NOT NULL COMMENT 'the time that the handler saw: milliseconds since 1970',

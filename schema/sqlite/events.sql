@@ -9,7 +9,7 @@ CREATE TABLE IF NOT EXISTS {table} (
   command_name    TEXT    NOT NULL COLLATE BINARY, -- what was asked for
   outcome         TEXT    NOT NULL, -- what the handler decided
   handler_version TEXT    NOT NULL, -- hash of the code that decided
-  request         TEXT    NULL,     -- JSON; NULL where there was none
+  request         TEXT    NULL,     -- JSON; NULL where there was none; = where it is the same as state
   response        TEXT    NOT NULL, -- JSON: the answer, or the rejection
   state           TEXT    NULL,     -- JSON: the state after the event, whole or as a change; NULL where the entity does not exist
   handled_at      INTEGER NOT NULL, -- the time that the handler saw: milliseconds since 1970

@@ -173,6 +173,8 @@ pub struct Needs {
     /// The fence of the catalog that the writer knows, which must be the current one. The value in
     /// the first event applies to the whole append.
     pub archive: u64,
+    /// Whether that catalog has table format 9: see [`Event::request_column`].
+    pub is_lean: bool,
     /// Further preconditions. Only those of the first event of an append are checked.
     pub guards: Option<Arc<Guards>>,
 }
@@ -212,6 +214,9 @@ pub struct Unchanged {
 /// Replaces the command name in the events of an erased entity. It is not a valid command name.
 pub const ERASED: &str = "ERASED";
 
+/// What the column `request` holds if the request is the state in the same row. It is not JSON.
+pub const SAME_AS_STATE: &str = "=";
+
 /// The command id of an erased event. Ids chosen by callers contain no spaces.
 pub fn erased_id(version: Version) -> CommandId {
     CommandId::trusted(&format!(" {version}"))
@@ -226,6 +231,18 @@ impl Event {
     /// Whether it deleted its entity. Valid only for an event that was read with its state.
     pub fn is_deletion(&self) -> bool {
         self.outcome == EventOutcome::Accepted && self.state_column().is_none()
+    }
+
+    /// The value of the column `request`. In table format 9 (`is_lean`), a row does not repeat its
+    /// state there.
+    pub fn request_column(&self, is_lean: bool) -> Option<&str> {
+        let request = self.request.as_str();
+        let is_state = || self.state.as_ref().is_some_and(|state| state.as_str() == request);
+        match request {
+            "null" => None,
+            _ if is_lean && self.patch.is_none() && is_state() => Some(SAME_AS_STATE),
+            _ => Some(request),
+        }
     }
 
     /// An erased event at this position.

@@ -94,6 +94,9 @@ pub struct Definition {
     /// The state of the stored search index. It is no part of the code.
     #[serde(skip)]
     pub token_format: TokenFormat,
+    /// Whether a sink must write origins as before table format 9. It is not stored.
+    #[serde(skip)]
+    pub has_long_origins: bool,
 }
 
 /// A stored count, and sums, for each group of rows.

@@ -185,17 +185,26 @@ impl Views {
         generation: &Generation,
     ) -> Result<Arc<dyn Sink>, SinkError> {
         let Generation { number, definition, .. } = generation;
+        let mut definition = definition.clone();
+        if !self.is_lean() {
+            Arc::make_mut(&mut definition).has_long_origins = true;
+        }
         match self.0.parts.sinks.get(&definition.sink) {
-            Some(factory) => Ok(factory.sink(view, *number, definition.clone())),
+            Some(factory) => Ok(factory.sink(view, *number, definition)),
             None if definition.sink == DATABASE => {
                 let store = self.0.parts.store.clone();
-                Ok(Arc::new(Database::new(store, view, *number, definition.clone())))
+                Ok(Arc::new(Database::new(store, view, *number, definition)))
             }
             None => Err(SinkError::new(format!(
                 "the configuration of this node has no sink {:?}",
                 definition.sink
             ))),
         }
+    }
+
+    /// Whether the database is known to have table format 9.
+    pub(crate) fn is_lean(&self) -> bool {
+        self.0.parts.partitions.log().catalog().is_lean()
     }
 
     pub(crate) fn update_tasks(&self) -> MutexGuard<'_, HashMap<(EntityType, u32), UpdateTask>> {

@@ -90,6 +90,7 @@ impl Partitions {
                     .and_then(|(it, has_row)| has_row.then_some(it.committed_at)),
                 archive: fence,
                 guards,
+                ..Needs::default()
             };
             let (version, handled_at) =
                 newest.map_or((0, 0), |(it, _)| (it.event.version, it.event.handled_at));

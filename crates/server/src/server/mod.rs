@@ -22,6 +22,7 @@ mod signals;
 mod storage;
 mod stores;
 mod systemd;
+mod table_format;
 mod useless_rules;
 mod warnings;
 

@@ -17,6 +17,7 @@ use super::signals::{Reloader, wait_for_shutdown};
 use super::storage::{open_store, refuse_archive_parameters, retry_within};
 use super::stores;
 use super::systemd::{extending_timeout, notify};
+use super::table_format::TableFormat;
 use crate::config::{Config, Topology};
 use futures_util::future::LocalBoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -278,6 +279,8 @@ async fn run(config: Config, startup: Startup) -> Result<(), ServeError> {
         is_compiled,
     };
     let serving = Arc::new(Serving::new(parts, pointer, digest));
+    let table_format =
+        TableFormat { archive: archive.clone(), cluster: cluster.clone(), views: views.clone() };
     // These stop before the accepted commands are drained.
     let mut components = vec![
         Component::Upkeep.spawn(tasks.clone(), Tasks::keep_gauges),
@@ -291,6 +294,7 @@ async fn run(config: Config, startup: Startup) -> Result<(), ServeError> {
         Component::Upkeep
             .spawn(partitions.clone(), |it| async move { it.failures().follow(it.log()).await }),
         Component::Deliveries.spawn(deliveries.clone(), |it| async move { it.run().await }),
+        Component::Migrations.spawn(table_format, TableFormat::follow),
         Component::Migrations.spawn(migrator.clone(), |it| async move { it.follow().await }),
         Component::Migrations
             .spawn((migrator.clone(), config.entities.allow_expiry.clone()), |(it, allowed)| {

@@ -11,6 +11,7 @@
 use super::filter::CachedFilter;
 use crate::store::code::releases::Pointer;
 use crate::store::code::rules::Rules;
+use crate::store::format;
 use arc_swap::ArcSwapOption;
 use quokka_core::{EntityType, Partition};
 use std::collections::{BTreeMap, HashMap};
@@ -22,8 +23,10 @@ use std::sync::{Arc, OnceLock};
 pub struct Catalog {
     /// The fence, which was read first: the other fields may be newer than it, but never older.
     pub fence: u64,
+    /// The table format, or 0 until the catalog is read.
+    pub(super) format: u32,
     pub(super) partitions: HashMap<Partition, Arc<Entries>>,
-    /// Whether the database has table format 8, in which an entity may have events but no row.
+    /// Whether compaction or retention has begun, so that an entity may have events but no row.
     pub is_compact: bool,
     /// The rules of each type that ever had any.
     pub rules: BTreeMap<EntityType, Rules>,
@@ -51,6 +54,11 @@ impl Entries {
 }
 
 impl Catalog {
+    /// Whether the database has table format 9, so that no earlier version can use it.
+    pub fn is_lean(&self) -> bool {
+        self.format >= format::LEAN
+    }
+
     /// The archive files of a partition, in the order of their events.
     pub fn files(&self, partition: &Partition) -> &[Arc<File>] {
         self.partitions.get(partition).map_or(&[], |it| &it.files)

@@ -9,10 +9,12 @@
 //! | 6 | the columns `caller`, `shape` and `tasks` |
 //! | 7 | no column: a release may be active |
 //! | 8 | no column: deleted entities and the bases of patches may have no rows |
+//! | 9 | no column: `request` may refer to `state`; views have short origins and spare columns |
 //!
 //! `quokka_meta.schema_version` is the format that a binary must know to open the database.
-//! [Migrations](super::migrations) bring every earlier format to 7, and the first compaction or
-//! retention raises it to 8. Nothing lowers it.
+//! [Migrations](super::migrations) bring every earlier format to 7, the first compaction or
+//! retention raises that to 8, and a server raises it to 9 once no older node is left. A new
+//! database has 9. Nothing lowers it.
 //!
 //! Migrations rewrite no event. A row is NULL in the columns that its format lacks, so the events
 //! of a bundle of format 2 look like single commands. A patch of format 3 may have another patch as
@@ -24,12 +26,12 @@ use super::sql::Sql;
 use super::table::{self, IfExists, number, text};
 use quokka_platform::program::IN_WORDS;
 
-/// The format of a new or migrated database.
+/// The format of a migrated database.
 pub(super) const BASE: u32 = 7;
 /// The format once the archive or retention removes rows that entities once needed.
-const COMPACT: u32 = 8;
-/// The value of `quokka_formats.oldest_program`: the oldest version that a downgrade may return to.
-const DOWNGRADE_LIMIT: &str = "0.30.0";
+pub(crate) const COMPACT: u32 = 8;
+/// The format in which rows omit what they would repeat.
+pub(crate) const LEAN: u32 = 9;
 
 const TABLE: &str = "quokka_formats";
 const ON_SERVERS: &str = include_str!("../../assets/schema/mysql/quokka_formats.sql");
@@ -37,7 +39,7 @@ const ON_SQLITE: &str = include_str!("../../assets/schema/sqlite/quokka_formats.
 
 /// Fails if the database requires a newer binary.
 pub(super) fn admit(stored: u32) -> Result<(), OpenError> {
-    if stored > COMPACT { Err(OpenError::Newer { stored, known: COMPACT }) } else { Ok(()) }
+    if stored > LEAN { Err(OpenError::Newer { stored, known: LEAN }) } else { Ok(()) }
 }
 
 /// The format of the database.
@@ -51,7 +53,8 @@ pub async fn stored(store: &dyn SqlStore) -> Result<u32, StoreError> {
 pub async fn record(store: &dyn SqlStore) -> Result<(), StoreError> {
     let format = stored(store).await?;
     table::create(store, TABLE, ON_SERVERS, &[ON_SQLITE]).await?;
-    let row = vec![number(format.into()), text(&IN_WORDS), text(DOWNGRADE_LIMIT)];
+    let downgrade_limit = if format < LEAN { "0.30.0" } else { "0.31.0" };
+    let row = vec![number(format.into()), text(&IN_WORDS), text(downgrade_limit)];
     let others = ["made_by", "oldest_program"];
     table::insert(store, TABLE, &["format"], &others, vec![row], IfExists::Keep).await
 }
@@ -63,9 +66,10 @@ pub(super) async fn raise(store: &dyn SqlStore, format: u32) -> Result<bool, Sto
     Ok(store.execute(vec![Sql::plain(raise)]).await? > 0)
 }
 
-pub(crate) async fn raise_to_compact(store: &dyn SqlStore) -> Result<(), StoreError> {
-    if raise(store, COMPACT).await? {
-        tracing::info!(format = COMPACT, "the table format was raised");
+/// Raises the format of a database that is in use, and records that.
+pub(crate) async fn begin(store: &dyn SqlStore, format: u32) -> Result<(), StoreError> {
+    if raise(store, format).await? {
+        tracing::info!(format, "the table format was raised");
     }
     // Nothing depends on this record.
     let _ = record(store).await;

@@ -3,6 +3,7 @@
 
 use super::error::StoreError;
 use super::events::KeptState;
+use quokka_core::event::SAME_AS_STATE;
 use quokka_core::{
     BundlePart, CommandId, CommandName, EntityId, Event, EventOutcome, EventPosition,
     HandlerVersion, Head, Json, Needs, StoredEvent, Version,
@@ -13,6 +14,12 @@ use std::str::FromStr;
 pub(super) const EVENT: &str = "event_id, entity_id, version, command_id, command_name, outcome, \
     handler_version, request, response, handled_at, committed_at, bundle_id, bundle_size, \
     bundle_index, caller, shape, tasks, state, state_base";
+
+/// Turns the columns of an event, up to `tasks`, into those of one that is read without its state.
+pub(super) fn without_state(columns: &str) -> String {
+    let request = format!(" CASE request WHEN '{SAME_AS_STATE}' THEN state ELSE request END,");
+    columns.replace(" request,", &request) + ", NULL, NULL"
+}
 
 /// A cell as a driver returns it.
 pub trait Cell {
@@ -128,6 +135,9 @@ impl<I: Iterator<Item: Cell>> Reader<I> {
         event.shape = self.optional("shape")?.unwrap_or(0);
         event.tasks = self.document("tasks")?;
         KeptState { state: event.state, patch: event.patch, .. } = self.state_of(event.version)?;
+        if event.request.as_str() == SAME_AS_STATE {
+            event.request = event.state.clone().ok_or_else(|| StoreError::unreadable("request"))?;
+        }
         Ok(StoredEvent { event, committed_at })
     }
 }
@@ -165,6 +175,21 @@ mod tests {
         ] {
             let error = event(|it| if it == column { cell } else { valid(it) }).unwrap_err();
             assert_eq!(error.to_string(), StoreError::unreadable(column).to_string());
+        }
+    }
+
+    #[test]
+    fn a_request_that_is_stored_as_the_state_needs_a_whole_state() {
+        for (state, base, expected) in
+            [("{}", "-", Some("{}")), ("[]", "3", None), ("-", "-", None)]
+        {
+            let read = event(|column| match column {
+                "request" => SAME_AS_STATE,
+                "state" => state,
+                "state_base" => base,
+                _ => valid(column),
+            });
+            assert_eq!(read.ok().as_ref().map(|it| it.event.request.as_str()), expected);
         }
     }
 

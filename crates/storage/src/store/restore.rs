@@ -5,6 +5,7 @@
 //! the same event, left by an interrupted call.
 
 use super::events::outcome_column;
+use super::format;
 use super::table::{self, IfExists, number, text};
 use super::{ADDED_COLUMNS, Dialect, EVENT_COLUMNS, Sql, SqlStore, StoreError, Whereabouts};
 use jiff::Timestamp;
@@ -35,10 +36,11 @@ pub async fn insert_if(
 ) -> Result<(), StoreError> {
     let (keys, others) = EVENT_COLUMNS.split_at(2);
     let others = [others, &ADDED_COLUMNS].concat();
+    let is_lean = format::stored(store).await? >= format::LEAN;
     let (mut rows, mut bytes) = (Vec::new(), 0);
     for (at, stored) in events.iter().enumerate().rev() {
-        let mut row =
-            Vec::from_iter(row(store.dialect(), partition, stored)?.into_iter().map(Expr::val));
+        let values = row(store.dialect(), is_lean, partition, stored)?;
+        let mut row = Vec::from_iter(values.into_iter().map(Expr::val));
         if let Some(condition) = condition.filter(|_| rows.is_empty()) {
             // The event id is NOT NULL, so one row can fail the whole statement.
             row[1] = Expr::case(condition.clone(), stored.event.event_id).into();
@@ -88,7 +90,8 @@ pub async fn append(
     insert
         .into_table(table::name(&table::of_events(dialect, &partition.entity_type)))
         .columns(EVENT_COLUMNS.iter().copied().chain(ADDED_COLUMNS).map(table::name));
-    let rows = events.iter().map(|stored| row(dialect, partition, stored));
+    let is_lean = format::stored(store).await? >= format::LEAN;
+    let rows = events.iter().map(|stored| row(dialect, is_lean, partition, stored));
     let rows = rows.collect::<Result<Vec<_>, _>>()?;
     let inserts = match rows.first() {
         // One statement per row: SQLite runs them in one transaction, and parses their text once.
@@ -152,6 +155,7 @@ pub fn count(dialect: Dialect, partition: &Partition, first: u64, last: u64) -> 
 
 fn row(
     dialect: Dialect,
+    is_lean: bool,
     partition: &Partition,
     StoredEvent { event, committed_at }: &StoredEvent,
 ) -> Result<Vec<Value>, StoreError> {
@@ -173,7 +177,7 @@ fn row(
         text(event.command.as_str()),
         text(outcome_column(event.outcome)),
         text(&event.handler_version.0),
-        optional(Some(event.request.as_str()).filter(|request| *request != "null")),
+        optional(event.request_column(is_lean)),
         text(event.response.as_str()),
         optional(event.state_column().map(Json::as_str)),
         Value::BigInt(Some(event.handled_at)),

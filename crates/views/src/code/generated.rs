@@ -175,6 +175,7 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
         weights: weights.iter().map(|(name, weight)| (column(name), *weight)).collect_tree(),
         elements: BTreeMap::new(),
         token_format: search::TokenFormat::Current,
+        has_long_origins: false,
     };
     let typed = declared.columns.iter().map(|(name, kind)| (column(name), Some(*kind)));
     let mut named: BTreeMap<String, Option<Kind>> = typed.collect_tree();

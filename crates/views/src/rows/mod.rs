@@ -3,3 +3,4 @@
 pub mod change;
 pub(crate) mod journal;
 pub mod merge;
+pub(crate) mod origin_text;

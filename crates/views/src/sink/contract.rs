@@ -84,12 +84,6 @@ pub(super) fn parse_partition(name: &str) -> Option<Partition> {
     Some(Partition { entity_type: EntityType::trusted(entity_type), shard })
 }
 
-/// The origin of a row, as every sink stores it.
-pub(super) fn encode_origin(document: &Document) -> String {
-    // Serializing strings and integers cannot fail.
-    serde_json::to_string(&document.origin).unwrap_or_default()
-}
-
 /// The result of writing rows.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Written {

@@ -35,6 +35,7 @@ use crate::definition::value::Value;
 use crate::definition::{ColumnSet, Definition, KEY};
 use crate::offload::offload;
 use crate::rows::merge::Document;
+use crate::rows::origin_text::OriginText;
 use crate::sink::query::{
     Branch, Field, Filter, GroupQuery, Index, Ordering, PartialGroup, Query, Test,
 };
@@ -74,6 +75,7 @@ pub struct Database {
     key: &'static str,
     columns: Vec<String>,
     totals: Vec<totals::TotalTable>,
+    origins: OriginText,
     /// See [`Sink::fenced`].
     fence: Option<u64>,
     /// See [`Sink::restricted`].
@@ -109,6 +111,7 @@ impl Database {
             generation,
             columns: definition.columns.keys().map(sql_name).collect(),
             totals: totals::TotalTable::all(view, generation, &definition),
+            origins: OriginText::new(view.as_str(), &definition),
             definition,
             table: format!("quokka_v{generation}_{view}"),
             fence: None,
@@ -259,7 +262,7 @@ impl Database {
         }
         if let (Some(revision), Some(origin)) = (cells.next(), cells.next()) {
             document.revision = revision?.parse().ok()?;
-            document.origin = serde_json::from_str(&origin?).ok()?;
+            document.origin = self.origins.decode(&origin?, &document.key, &document.values)?;
         }
         Some(document)
     }

@@ -22,6 +22,7 @@ use super::{
 use crate::collection::documents::ScalarField;
 use crate::definition::Definition;
 use crate::rows::merge::Document;
+use crate::rows::origin_text::OriginText;
 use crate::sink::query::{Field, GroupQuery, Query, Test};
 use async_trait::async_trait;
 use documents::Hit;
@@ -92,6 +93,7 @@ impl Elasticsearch {
             own: format!("{alias}-{generation}-own"),
             owners: format!("{}-_owners", self.prefix),
             alias,
+            origins: OriginText::new(view.as_str(), &definition),
             definition,
             taken: Arc::default(),
             restrictions: Vec::new(),
@@ -127,6 +129,7 @@ struct SearchSink {
     /// The index that names the owner of each view. No view has its name.
     owners: String,
     definition: Arc<Definition>,
+    origins: OriginText,
     /// Keys that were read and whose id belongs to another row.
     taken: Arc<Mutex<HashSet<String>>>,
     /// See [`Sink::restricted`].

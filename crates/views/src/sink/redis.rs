@@ -19,7 +19,7 @@ mod eviction;
 mod source_index;
 
 use super::claim::{Claimant, Guard};
-use super::contract::{Contribution, SourceIndex, encode_origin, parse_partition};
+use super::contract::{Contribution, SourceIndex, parse_partition};
 use super::{
     Claim, Documents, Fetch, Groups, Offset, PREFIX, Read, Sink, SinkError, SinkFactory, Written,
 };
@@ -27,6 +27,7 @@ use crate::collection::documents::ScalarField;
 use crate::definition::value::{Kind, Value};
 use crate::definition::{Definition, KEY};
 use crate::rows::merge::Document;
+use crate::rows::origin_text::OriginText;
 use crate::sink::query::{GroupQuery, Query};
 use async_trait::async_trait;
 use quokka_core::{EntityType, Partition};
@@ -101,6 +102,7 @@ impl Redis {
             prefix: format!("{names}:{generation}"),
             names,
             generation,
+            origins: OriginText::new(view.as_str(), &definition),
             definition,
         }
     }
@@ -136,6 +138,7 @@ struct RedisSink {
     prefix: String,
     generation: u32,
     definition: Arc<Definition>,
+    origins: OriginText,
 }
 
 impl From<RedisError> for SinkError {
@@ -214,7 +217,7 @@ impl RedisSink {
     /// Adds a row to the arguments of `write.lua`, and returns the size of its values.
     fn pass_row(&self, call: &mut ScriptInvocation<'_>, document: &Document) -> usize {
         call.key(self.document(&document.key)).key(self.origin(&document.key));
-        call.arg(document.revision).arg(encode_origin(document));
+        call.arg(document.revision).arg(self.origins.encode(document));
         let mut fields = Vec::new();
         if document.exists() {
             let columns = self.definition.columns.keys().zip(&document.values);
@@ -279,13 +282,13 @@ impl RedisSink {
         origin: &HashMap<String, String>,
     ) -> Option<Document> {
         let revision = origin.get("revision")?.parse().ok()?;
-        let origin = serde_json::from_str(origin.get("origin")?).ok()?;
         let is_gone = fields.is_empty();
         let value = |(name, kind): (&String, &Kind)| {
             fields.remove(name).map_or(Some(Value::Null), |text| kind.from_text(&text))
         };
         let values: Vec<Value> =
             self.definition.columns.iter().map(value).collect::<Option<_>>()?;
+        let origin = self.origins.decode(origin.get("origin")?, key, &values)?;
         let row = Document { key: key.to_owned(), values, origin, revision };
         if is_gone && row.exists() {
             // An expired or evicted row may leave its origin behind. It then starts empty, at the

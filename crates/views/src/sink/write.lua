@@ -41,7 +41,8 @@ while key_at <= #KEYS do
   local stored = count > 0 and redis.call('HGET', origin, 'origin')
   if stored then
     -- An erasure may have removed a source since the row was read.
-    local sources = cjson.decode(stored).sources
+    local decoded = cjson.decode(stored)
+    local sources = decoded.sources or { [decoded[1]] = true }
     for i = 1, count do
       if sources[ARGV[at + 1 + i]] then
         add_entry(KEYS[key_at + 1 + i], key, origin)

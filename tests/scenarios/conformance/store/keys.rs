@@ -95,8 +95,7 @@ pub async fn what_an_event_is_built_on_must_be_there(url: &str) {
     let head = Head::from(&first);
     let on = |version, event_before: Head, version_before| {
         let event_id = event_before.event_id + 1;
-        let needs =
-            Needs { guards: None, event_before: Some(event_before), version_before, archive: 0 };
+        let needs = Needs { event_before: Some(event_before), version_before, ..Needs::default() };
         [Event { needs, ..event(event_id, "a", version, "k2") }, event(event_id + 1, "b", 1, "k1")]
     };
     for (events, what) in [

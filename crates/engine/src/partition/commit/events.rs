@@ -59,6 +59,7 @@ pub(crate) fn build<H>(
         let needs = Needs {
             event_before: head.filter(|_| events.is_empty()).cloned(),
             archive: snapshot.catalog.fence,
+            is_lean: snapshot.catalog.is_lean(),
             ..event.needs
         };
         let event_id = Head::id_of(head) + 1 + events.len() as u64;

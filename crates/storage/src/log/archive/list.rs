@@ -20,8 +20,14 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// The stage of an entry that an earlier one now covers. Readers ignore it.
 pub(super) const REPLACED: u32 = 7;
-/// The type of the entry that marks table format 8. It is the only one not to start at event 1.
-pub(super) const FORMAT_MARKER: &str = "quokka_needs_version_0_25";
+/// The types of the entries that mark the change to table formats 8 and 9. Only they do not start
+/// at event 1, so an earlier version that is still running finds a gap, and stops writing.
+pub(super) const COMPACT_MARKER: &str = "quokka_needs_version_0_25";
+pub(super) const LEAN_MARKER: &str = "quokka_needs_version_0_31";
+
+pub(super) fn is_marker(entry: &File) -> bool {
+    [COMPACT_MARKER, LEAN_MARKER].contains(&entry.partition.entity_type.as_str())
+}
 
 /// For some partitions, the event from which on their entries may have changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -141,10 +147,10 @@ impl List {
         self.0.change_edition(vec![renew]).await.map(drop)
     }
 
-    /// Returns the changed entries and the format marker, or else all entries.
+    /// Returns the changed entries and the marker of format 8, or else all entries.
     pub(super) async fn entries(&self, changes: Option<&Changes>) -> Result<Vec<File>, StoreError> {
         let Some(changes) = changes else { return self.entries_where(Condition::all()).await };
-        let marker = Condition::any().add(Expr::col("entity_type").eq(FORMAT_MARKER));
+        let marker = Condition::any().add(Expr::col("entity_type").eq(COMPACT_MARKER));
         let changed = |(partition, from): (&Partition, &u64)| {
             is_of(partition).and(Expr::col("last_event").gte(*from))
         };
@@ -285,7 +291,7 @@ impl List {
         row.exprs(keys.into_iter().chain(others).map(Expr::val))
             .from_subquery(one_row, "one_row")
             .and_where(Expr::col("one").eq(1));
-        if file.first > 1 && file.partition.entity_type.as_str() != FORMAT_MARKER {
+        if file.first > 1 && !is_marker(file) {
             row.and_where(is_listed(
                 self.0.dialect(),
                 is_of(&file.partition).and(Expr::col("last_event").eq(file.first - 1)),

@@ -1,10 +1,10 @@
 //! Keeps a node's catalog up to date, reading as little of the list of files as possible.
 
-use super::list::{Changes, FORMAT_MARKER, File};
+use super::list::{COMPACT_MARKER, Changes, File, is_marker};
 use super::reader::Archive;
 use crate::log::catalog::{Catalog, Entries};
-use crate::store::StoreError;
 use crate::store::code::rules;
+use crate::store::{StoreError, format};
 use quokka_core::Partition;
 use quokka_platform::task::BoxFuture;
 use std::collections::HashMap;
@@ -74,8 +74,9 @@ impl Archive {
             let mut retries = 0..RETRIES;
             let (partitions, is_compact) = loop {
                 let mut read = self.list.entries(changes.as_ref()).await?;
-                let is_marker = |it: &mut File| it.partition.entity_type.as_str() == FORMAT_MARKER;
-                let is_compact = read.extract_if(.., is_marker).count() > 0;
+                let is_compact =
+                    read.iter().any(|it| it.partition.entity_type.as_str() == COMPACT_MARKER);
+                read.retain(|it| !is_marker(it));
                 match combine(&known, changes.take(), read) {
                     Err(_) if retries.next().is_some() => {}
                     combined => break (combined?, is_compact),
@@ -85,8 +86,10 @@ impl Archive {
                 0 => Default::default(),
                 _ => rules::read_with_pointer(&*self.store).await?,
             };
+            let format = format::stored(&*self.store).await?;
             let known = Arc::new(Catalog {
                 fence,
+                format,
                 partitions,
                 is_compact,
                 rules,

@@ -1,9 +1,9 @@
-//! The changes of the list that need table format 8. Each is one conditional statement, so
-//! concurrent and interrupted runs are safe.
+//! The changes of the list that need or begin a later table format. Each is one conditional
+//! statement, so concurrent and interrupted runs are safe.
 
 use super::file::Filter;
 use super::list::{
-    FILES, FORMAT_MARKER, File, List, REPLACED, Stage, exists, is_named, is_of, stage,
+    COMPACT_MARKER, FILES, File, LEAN_MARKER, List, REPLACED, Stage, exists, is_named, is_of, stage,
 };
 use crate::store::prune::{self, Versions};
 use crate::store::{Dialect, Sql, StoreError, format};
@@ -15,9 +15,8 @@ fn is_unchanged(file: &File) -> Expr {
     is_named(file).and(Expr::col("last_event").eq(file.last)).and(stage().eq(file.stage))
 }
 
-fn marker() -> File {
-    let partition =
-        Partition { entity_type: EntityType::trusted(FORMAT_MARKER), shard: ShardId(0) };
+fn marker(name: &str) -> File {
+    let partition = Partition { entity_type: EntityType::trusted(name), shard: ShardId(0) };
     File::without_contents(&partition, (2, 2), Stage::Dropped)
 }
 
@@ -96,8 +95,17 @@ impl List {
 
     /// Switches to table format 8, permanently.
     pub async fn raise_format(&self) -> Result<(), StoreError> {
-        format::raise_to_compact(&*self.0).await?;
-        self.enter_range(&marker()).await?;
+        format::begin(&*self.0, format::COMPACT).await?;
+        self.enter_range(&marker(COMPACT_MARKER)).await?;
+        self.renew().await
+    }
+
+    /// Switches to table format 9, permanently.
+    pub async fn begin_lean_format(&self) -> Result<(), StoreError> {
+        // Earlier versions are fenced out before any node can learn of the format.
+        self.enter_range(&marker(LEAN_MARKER)).await?;
+        self.renew().await?;
+        format::begin(&*self.0, format::LEAN).await?;
         self.renew().await
     }
 }

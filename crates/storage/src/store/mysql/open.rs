@@ -213,7 +213,7 @@ pub(super) async fn agree_on_settings(
     options: &Options,
 ) -> Result<LogIdentity, OpenError> {
     insert_once(pool, &statement::insert_log()).await?;
-    let entry = statement::insert_meta(format::BASE, options.shards.get(), &rand::random());
+    let entry = statement::insert_meta(format::LEAN, options.shards.get(), &rand::random());
     insert_once(pool, &entry).await?;
     let secret = compare(pool, options).await?;
     let row = query(pool, b"SELECT restored FROM quokka_log WHERE id = 1").await?.pop();

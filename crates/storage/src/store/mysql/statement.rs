@@ -10,7 +10,7 @@ mod insert;
 pub(super) mod listing;
 mod text;
 
-use crate::store::{Content, Lease};
+use crate::store::{Content, Lease, reader};
 pub(super) use heads::{ends, heads};
 pub(super) use insert::{
     FenceCheck, NOW, Rows, SET_TIME, call_append_all, insert, insert_timed, reported_time,
@@ -26,6 +26,8 @@ pub(super) use text::{Statement, table, with_values};
 /// follow.
 const COLUMNS: &str = "event_id, entity_id, version, command_id, command_name, outcome, handler_version, request, response, handled_at, \
     TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', committed_at), bundle_id, bundle_size, bundle_index, caller, shape, tasks";
+
+static WITHOUT_STATE: LazyLock<String> = LazyLock::new(|| reader::without_state(COLUMNS));
 
 /// Whether a read waits for commits in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,11 +95,10 @@ fn by_version(columns: &str, entity_type: &EntityType) -> Statement {
 }
 
 fn select(entity_type: &EntityType, content: Content) -> Statement {
-    let state = match content {
-        Content::Whole => "state, state_base",
-        Content::WithoutState => "NULL, NULL",
-    };
-    by_version(&format!("{COLUMNS}, {state}"), entity_type)
+    match content {
+        Content::Whole => by_version(&format!("{COLUMNS}, state, state_base"), entity_type),
+        Content::WithoutState => by_version(&WITHOUT_STATE, entity_type),
+    }
 }
 
 /// Appends the condition that `(entity_id, version)` is the newest of each id. Each MAX is one
@@ -251,7 +252,7 @@ pub(super) fn find(
     read_mode: ReadMode,
 ) -> Statement {
     let mut statement = Statement::new("SELECT ");
-    statement.sql(COLUMNS).sql(", NULL, NULL FROM ").sql(&table(entity_type));
+    statement.sql(&WITHOUT_STATE).sql(" FROM ").sql(&table(entity_type));
     statement.sql(" FORCE INDEX (unique_command) WHERE (entity_id, command_id) IN (").list(
         commands,
         |statement, (id, command_id)| {

@@ -138,7 +138,7 @@ pub(super) fn prepare(
     create_log(&transaction)?;
     let enter = "INSERT INTO quokka_meta (id, schema_version, shards, log_secret) VALUES (1, ?1, ?2, ?3) ON CONFLICT DO NOTHING";
     let secret: [u8; 32] = rand::random();
-    transaction.execute(enter, params![format::BASE, shards.get(), secret])?;
+    transaction.execute(enter, params![format::LEAN, shards.get(), secret])?;
     let secret = compare(&transaction, shards)?;
     let read = "SELECT restored FROM quokka_log WHERE id = 1";
     let restored: i64 = transaction.query_row(read, [], |row| row.get(0))?;

@@ -17,7 +17,8 @@ pub(super) fn select_event(content: Content) -> String {
     match content {
         Content::Whole => format!("SELECT {}", reader::EVENT),
         Content::WithoutState => {
-            select_event(Content::Whole).replace("state, state_base", "NULL, NULL")
+            let columns = reader::EVENT.trim_end_matches(", state, state_base");
+            format!("SELECT {}", reader::without_state(columns))
         }
     }
 }

@@ -188,7 +188,8 @@ impl SourceIndex for Database {
         let mut scanned = Scanned { keys: Vec::new(), entries: Vec::new(), next: None };
         for cells in rows {
             let (key, origin) = self.pair(cells)?;
-            let origin = serde_json::from_str(&origin).map_err(|_| self.unreadable())?;
+            let origin =
+                self.origins.decode(&origin, &key, &[]).ok_or_else(|| self.unreadable())?;
             scanned.entries.extend(Contribution::all(&key, &origin));
             scanned.keys.push(key);
         }

@@ -11,7 +11,6 @@ use crate::definition::KEY;
 use crate::definition::value::Value;
 use crate::fence;
 use crate::rows::merge::Document;
-use crate::sink::contract::encode_origin;
 use crate::sink::source_index::of_row;
 use crate::sink::{Contribution, SinkError, Staged, Transactional, Written};
 use async_trait::async_trait;
@@ -256,7 +255,7 @@ impl Database {
         entries: &'e [Contribution],
         version: Option<usize>,
     ) -> Row<'e> {
-        let origin = encode_origin(document);
+        let origin = self.origins.encode(document);
         let first = [text(&document.key), text(&origin), SqlValue::Bool(Some(!document.exists()))];
         let terms = || Vec::from_iter(document.search_terms(&self.definition));
         // Commas keep a search for a phrase from matching the ends of two others.

@@ -6,9 +6,8 @@ use super::{DELETED, EXACT, OFFSETS, ORIGIN, PHRASES, SearchSink, WORDS};
 use crate::definition::search::TokenFormat;
 use crate::definition::value::{Kind, Value};
 use crate::definition::{KEY, search};
-use crate::rows::merge::{Document, Origin};
+use crate::rows::merge::Document;
 use crate::sink::Contribution;
-use crate::sink::contract::encode_origin;
 use quokka_core::CollectTree;
 use quokka_core::json::write_string;
 use serde::Deserialize;
@@ -87,7 +86,7 @@ impl SearchSink {
     pub(super) fn bulk_lines(&self, action: &Json, document: &Document) -> String {
         let mut out = format!("{action}\n{{\"key\":");
         write_string(&mut out, &document.key);
-        let origin = encode_origin(document);
+        let origin = self.origins.encode(document);
         out.push_str(&format!(",\"{DELETED}\":{},\"{ORIGIN}\":", !document.exists()));
         write_string(&mut out, &origin);
         let columns = || self.definition.columns.keys().zip(&document.values);
@@ -124,15 +123,12 @@ impl SearchSink {
     pub(super) fn read_document(&self, hit: &Hit<'_>) -> Option<Document> {
         let fields: HashMap<String, &RawValue> = serde_json::from_str(hit.source?.get()).ok()?;
         let text = |name: &str| serde_json::from_str::<String>(fields.get(name)?.get()).ok();
-        let origin: Origin = serde_json::from_str(&text(ORIGIN)?).ok()?;
         let value = |(name, kind): (&String, &Kind)| {
             fields.get(name).map_or(Some(Value::Null), |json| kind.from_json(json.get()).ok())
         };
-        Some(Document {
-            key: text(KEY)?,
-            values: self.definition.columns.iter().map(value).collect::<Option<_>>()?,
-            origin,
-            revision: hit.version,
-        })
+        let key = text(KEY)?;
+        let values: Vec<_> = self.definition.columns.iter().map(value).collect::<Option<_>>()?;
+        let origin = self.origins.decode(&text(ORIGIN)?, &key, &values)?;
+        Some(Document { key, values, origin, revision: hit.version })
     }
 }

@@ -340,7 +340,7 @@ fn optional_columns(event: &Event) -> usize {
 
 /// Writes the columns of a row that follow the event id, with the first `optional` of [`OPTIONAL`].
 fn row(statement: &mut Statement, event: &Event, optional: usize) {
-    let request = Some(event.request.as_str()).filter(|request| *request != "null");
+    let request = event.request_column(event.needs.is_lean);
     statement.sql(",").text(event.entity_id.as_str()).sql(",");
     statement.number(event.version).sql(",");
     statement.text(event.command_id.as_str()).sql(",").text(event.command.as_str()).sql(",");

@@ -1,0 +1,71 @@
+//! Begins table format 9 in a database of an earlier version, once no older node is left.
+
+use quokka_engine::cluster::Cluster;
+use quokka_storage::log::archive::Archive;
+use quokka_storage::store::StoreError;
+use quokka_views::Views;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// For how long no older node must have been known. One that restarts is unknown for a moment, and
+/// so is a standalone server that this one is about to replace.
+const ABSENT_FOR: Duration = Duration::from_secs(60);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(super) struct TableFormat {
+    pub(super) archive: Arc<Archive>,
+    pub(super) cluster: Cluster,
+    pub(super) views: Views,
+}
+
+impl TableFormat {
+    /// Never returns, because a restore or a failover may undo the change.
+    pub(super) async fn follow(self) {
+        let is_lean = || self.archive.known().is_lean();
+        loop {
+            while is_lean() {
+                sleep(CHECK_EVERY).await;
+            }
+            while !is_lean() {
+                until_steady(|| self.cluster.has_no_earlier_version()).await;
+                if let Err(error) = self.begin().await {
+                    tracing::warn!(%error, "cannot raise the table format; retrying");
+                }
+            }
+            // An updater keeps the format that it has started with.
+            self.views.restart();
+        }
+    }
+
+    async fn begin(&self) -> Result<(), StoreError> {
+        if !self.archive.refresh().await?.is_lean() {
+            self.archive.list.begin_lean_format().await?;
+        }
+        self.archive.refresh().await.map(drop)
+    }
+}
+
+/// Waits until a condition has held at every check for [`ABSENT_FOR`].
+async fn until_steady(holds: impl Fn() -> bool) {
+    let mut since = Instant::now();
+    while since.elapsed() < ABSENT_FOR {
+        sleep(CHECK_EVERY).await;
+        if !holds() {
+            since = Instant::now();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_starts_again_when_an_older_node_returns() {
+        let began = Instant::now();
+        until_steady(|| ![0, 1, 2, 50].contains(&began.elapsed().as_secs())).await;
+        assert_eq!(began.elapsed(), Duration::from_secs(50) + ABSENT_FOR);
+    }
+}
