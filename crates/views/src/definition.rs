@@ -28,6 +28,9 @@ pub(crate) const INDEX_COLUMNS_MAX: usize = 3;
 const SIMILARITY_MIN: f64 = 0.5;
 /// The name of a row's key, as used alongside its columns.
 pub const KEY: &str = "key";
+/// The column of a generated view that has a bit for each column whose value does not fit, in
+/// hexadecimal, or `null`. No path has this name, and it sorts last, so that it moves no other.
+pub const UNFIT: &str = "~quokka_unfit.";
 /// The built-in sink.
 pub const DATABASE: &str = "database";
 
@@ -257,7 +260,7 @@ impl Definition {
     /// an existing definition, that view is rebuilt.
     pub(crate) fn fingerprint(&self) -> String {
         // Serializing these cannot fail.
-        let mut text = serde_json::to_string(self).unwrap_or_default();
+        let mut text = serde_json::to_string(&self.as_hashed()).unwrap_or_default();
         if self.omits_states {
             text += DATABASE_WITHOUT_STATES;
         }
@@ -430,9 +433,14 @@ impl Definition {
         Some(self.column(index.iter().find(|name| self.elements.contains_key(*name))?)?.0)
     }
 
-    /// Whether a column holds strings of any length. Only an index limits them.
+    /// Whether a column holds strings of any length.
     pub(crate) fn may_be_long(&self, column: &str) -> bool {
-        self.columns.get(column) == Some(&Kind::String) && !self.is_indexed(column)
+        self.columns.get(column) == Some(&Kind::String) && !self.is_bounded(column)
+    }
+
+    /// Whether the strings of a column have a length limit.
+    pub(crate) fn is_bounded(&self, column: &str) -> bool {
+        self.is_indexed(column) || self.is_grouped(column)
     }
 
     /// Whether a column is part of an index.
@@ -444,6 +452,22 @@ impl Definition {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_total_bounds_its_strings_and_keeps_its_version_without_their_indexes() {
+        let with = |indexes: serde_json::Value| {
+            let columns = serde_json::json!({"a": "string", "b": "string", "n": "integer"});
+            let totals = serde_json::json!([{"by": ["a", "n"]}, {"by": ["b", "a"]}]);
+            let stored = serde_json::json!({
+                "from": [], "columns": columns, "totals": totals, "indexes": indexes,
+            });
+            Definition::stored(&stored.to_string()).unwrap()
+        };
+        let declared = with(serde_json::json!([["n"], [UNFIT]]));
+        assert!(declared.is_bounded("a") && !declared.may_be_long("b"));
+        let indexed = with(serde_json::json!([["n"], ["a"], ["b"], [UNFIT]]));
+        assert!(declared.fingerprint().starts_with(&serde_json::to_string(&indexed).unwrap()));
+    }
 
     #[test]
     fn definitions_of_later_versions_can_be_read() {

@@ -195,7 +195,6 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
         }
     }
     if errors.is_empty() {
-        definition.index_totals();
         errors.extend(definition.layout_faults().into_iter().map(|(_, message)| message));
         if definition.columns.len() > METADATA.len() {
             definition.columns.insert(UNFIT.into(), Kind::String);

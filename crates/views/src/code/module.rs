@@ -345,7 +345,6 @@ pub(crate) fn read_declaration(mut declared: serde_json::Value) -> Result<Defini
     let mut definition: Definition =
         serde_path_to_error::deserialize(declared).map_err(fault_of)?;
     definition.weights = weights;
-    definition.index_totals();
     Ok(definition)
 }
 

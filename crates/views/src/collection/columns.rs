@@ -109,7 +109,7 @@ pub(crate) fn differences<'d>(
 pub(crate) fn expected(definition: &Definition, column: &str) -> String {
     let of_elements = definition.elements.get(column);
     let one = match of_elements.or(definition.columns.get(column)).unwrap_or(&Kind::Json) {
-        Kind::String if definition.is_indexed(column) => {
+        Kind::String if definition.is_bounded(column) => {
             format!("a string of up to {INDEXED_MAX} characters")
         }
         Kind::Number if definition.is_summed(column) => "a number that a total can sum".into(),

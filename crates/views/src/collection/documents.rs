@@ -28,9 +28,7 @@ pub(crate) const METADATA: [(&str, Kind); 4] = [
     (STATE, Kind::Json),
     (SHAPE, Kind::Integer),
 ];
-/// The column that has a bit for each column whose value does not fit, in hexadecimal, or `null`.
-/// No path has this name, and it sorts last, so that it moves no other column.
-pub const UNFIT: &str = "~quokka_unfit.";
+pub use crate::definition::UNFIT;
 /// Marks an array in an index.
 pub const ELEMENTS: &str = "[]";
 pub use quokka_core::csv::IN_STATE;

@@ -1,7 +1,7 @@
 //! The `totals` of a view definition: aggregates that are stored with the rows.
 
 use super::value::Kind;
-use super::{DATABASE, Definition, Fault, INDEX_COLUMNS_MAX, Total};
+use super::{DATABASE, Definition, Fault, INDEX_COLUMNS_MAX, Total, UNFIT};
 use std::collections::BTreeSet;
 
 /// The most totals of a view, and the most sums of a total.
@@ -9,13 +9,23 @@ const TOTALS_MAX: usize = 4;
 const SUMS_MAX: usize = 8;
 
 impl Definition {
-    /// Indexes the strings that totals group by, because only indexed strings have a length limit.
-    pub(crate) fn index_totals(&mut self) {
+    /// Whether a total groups by this column.
+    pub(super) fn is_grouped(&self, column: &str) -> bool {
+        self.totals.iter().flat_map(|total| &total.by).any(|by| by == column)
+    }
+
+    /// The definition whose text is hashed into a version. That text has an index of each string
+    /// that a total groups by, and a change of it would rebuild the view.
+    pub(super) fn as_hashed(&self) -> Definition {
+        let mut hashed = self.clone();
+        let last = hashed.indexes.pop_if(|index| index == &[UNFIT]);
         for name in self.totals.iter().flat_map(|total| &total.by) {
-            if self.may_be_long(name) {
-                self.indexes.push(vec![name.clone()]);
+            if self.columns.get(name) == Some(&Kind::String) && !hashed.is_indexed(name) {
+                hashed.indexes.push(vec![name.clone()]);
             }
         }
+        hashed.indexes.extend(last);
+        hashed
     }
 
     /// Whether a total sums this column.

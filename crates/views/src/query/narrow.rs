@@ -77,7 +77,7 @@ impl<'f> Column<'f> {
             | (Kind::Boolean, Value::Boolean(_))
             | (Kind::Integer, Value::Integer(_))
             | (Kind::Number, Value::Number(_)) => return Floor::At(value.clone()),
-            (Kind::String, Value::Text(text)) if self.definition.is_indexed(self.name) => {
+            (Kind::String, Value::Text(text)) if self.definition.is_bounded(self.name) => {
                 Some(Value::Text(text.chars().take(INDEXED_MAX).collect()))
             }
             (Kind::String, Value::Text(_)) => return Floor::At(value.clone()),

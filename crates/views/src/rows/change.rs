@@ -103,8 +103,9 @@ pub(crate) fn check_limits(
 ) -> Result<(), String> {
     let is_long = |text: &str| text.len() > INDEXED_MAX && text.chars().count() > INDEXED_MAX;
     match value {
-        Value::Text(text) if is_long(text) && definition.is_indexed(name) => Err(format!(
-            "the column {name:?} is indexed, so it allows at most {INDEXED_MAX} characters"
+        Value::Text(text) if is_long(text) && definition.is_bounded(name) => Err(format!(
+            "an index or a total has the column {name:?}, so it allows at most {INDEXED_MAX} \
+             characters"
         )),
         Value::Number(number) if number.abs() >= SUMMED_MAX && definition.is_summed(name) => {
             Err(format!(

@@ -51,8 +51,8 @@ pub(in crate::query) fn of_query(
     }
     for name in definition.search.iter().filter(|_| selection.words.is_some()) {
         let column = fields.searched(name).map_or(0, |field| column_of(fields, field));
-        // Without an index, a column holds every string, so it lacks only the words of arrays.
-        if definition.is_indexed(name) {
+        // An unbounded column holds every string, so it lacks only the words of arrays.
+        if definition.is_bounded(name) {
             dependence.exact |= column;
         } else {
             dependence.listed |= column;

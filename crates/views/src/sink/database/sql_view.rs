@@ -153,7 +153,7 @@ impl Database {
         let may_lack_values = match kind {
             Kind::String => {
                 let may_be_long = has_unfit || declared.is_none_or(|field| field.may_not_fit);
-                may_be_long && self.definition.is_indexed(path)
+                may_be_long && self.definition.is_bounded(path)
             }
             Kind::Integer => numbers != Numbers::Signed,
             Kind::Number => self.definition.is_summed(path),

@@ -121,10 +121,10 @@ impl Database {
     pub(super) fn column_of_kind(&self, column: usize, kind: Option<Kind>) -> ColumnDef {
         let (dialect, mut defined) =
             (self.store.dialect(), ColumnDef::new(name(&self.columns[column])));
-        let is_indexed =
-            self.definition.is_indexed(Field::Column(column).name(&self.definition.columns));
+        let is_bounded =
+            self.definition.is_bounded(Field::Column(column).name(&self.definition.columns));
         match kind.unwrap_or(Kind::Json) {
-            Kind::String => defined.custom(text_type(dialect, is_indexed.then_some(INDEXED_MAX))),
+            Kind::String => defined.custom(text_type(dialect, is_bounded.then_some(INDEXED_MAX))),
             Kind::Time if dialect != Dialect::Sqlite => defined.custom(name("DATETIME(6)")),
             Kind::Decimal if self.has_decimal_type() => defined.custom(name(DECIMAL_TYPE)),
             Kind::Json | Kind::Time | Kind::Decimal => defined.custom(text_type(dialect, None)),
