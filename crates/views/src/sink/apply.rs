@@ -169,7 +169,8 @@ mod tests {
     use std::sync::Arc;
     use tempfile::TempDir;
 
-    const STAGING: Staging = Staging { is_optimistic: true, bytes_max: usize::MAX };
+    const STAGING: Staging =
+        Staging { is_optimistic: true, expects_new_rows: false, bytes_max: usize::MAX };
 
     async fn sink() -> (Database, TempDir) {
         let directory = tempfile::tempdir().unwrap();
@@ -204,6 +205,23 @@ mod tests {
         assert_eq!(stored(&sink).await, [Value::Integer(1)]);
         assert!(writer.commit().await.unwrap());
         assert_eq!(stored(&sink).await, [Value::Integer(3), Value::Integer(2)]);
+    }
+
+    #[tokio::test]
+    async fn rows_that_were_not_read_are_committed_only_if_all_are_new() {
+        let (sink, _directory) = sink().await;
+        let staging = Staging { expects_new_rows: true, ..STAGING };
+        for (changes, is_committed) in
+            [([set("a", 1), set("a", 2)], true), ([set("a", 3), set("b", 3)], false)]
+        {
+            let mut writer = RowWriter::staged(&sink, Recording::default(), staging);
+            for change in changes {
+                apply_with(&mut writer, 1, &[change]).await.unwrap();
+            }
+            assert_eq!(writer.has_found_rows(), Some(false));
+            assert_eq!(writer.commit().await.unwrap(), is_committed);
+            assert_eq!(stored(&sink).await, [Value::Integer(2)]);
+        }
     }
 
     #[tokio::test]

@@ -14,6 +14,9 @@ pub(crate) struct Staging {
     /// Whether to assume that the sink accepts every row, and that none replaces a deleted one.
     /// That saves work, and the commit fails if it was wrong.
     pub(crate) is_optimistic: bool,
+    /// Whether to assume that no row is stored yet, instead of reading it. The commit fails if that
+    /// was wrong too, because each is written as its first revision.
+    pub(crate) expects_new_rows: bool,
     /// Writes fail once the rows exceed this size.
     pub(crate) bytes_max: usize,
 }
@@ -24,6 +27,8 @@ pub(crate) struct RowWriter<'w> {
     /// It enters the journal when the writer is dropped, so after the commit.
     pub(crate) recording: Recording<'w>,
     transaction: Option<Transaction<'w>>,
+    /// Whether a read has found a stored row, or `None` if there was no read.
+    has_found_rows: Option<bool>,
 }
 
 struct Transaction<'w> {
@@ -36,7 +41,7 @@ struct Transaction<'w> {
 impl<'w> RowWriter<'w> {
     /// A writer whose writes take effect one by one.
     pub(crate) fn direct(sink: &'w dyn Sink, recording: Recording<'w>) -> RowWriter<'w> {
-        RowWriter { sink, recording, transaction: None }
+        RowWriter { sink, recording, transaction: None, has_found_rows: None }
     }
 
     /// A writer whose writes take effect at [`RowWriter::commit`], if the sink has transactions.
@@ -46,7 +51,8 @@ impl<'w> RowWriter<'w> {
         staging: Staging,
     ) -> RowWriter<'w> {
         let begin = |sink| Transaction { sink, staging, staged: Staged::default(), bytes: 0 };
-        RowWriter { sink, recording, transaction: sink.transactional().map(begin) }
+        let transaction = sink.transactional().map(begin);
+        RowWriter { sink, recording, transaction, has_found_rows: None }
     }
 
     /// The approximate size of the staged rows.
@@ -54,9 +60,20 @@ impl<'w> RowWriter<'w> {
         self.transaction.as_ref().map_or(0, |transaction| transaction.bytes)
     }
 
+    /// Whether its reads have found any stored row, or `None` if it has read nothing.
+    pub(crate) fn has_found_rows(&self) -> Option<bool> {
+        self.has_found_rows
+    }
+
     /// Like [`Sink::read`].
-    pub(crate) async fn read(&self, keys: &[&str]) -> Result<Read, SinkError> {
-        let mut read = self.sink.read(keys).await?;
+    pub(crate) async fn read(&mut self, keys: &[&str]) -> Result<Read, SinkError> {
+        let mut read = match &self.transaction {
+            Some(transaction) if transaction.staging.expects_new_rows => {
+                Read { documents: Vec::new(), asked: keys.len() }
+            }
+            _ => self.sink.read(keys).await?,
+        };
+        *self.has_found_rows.get_or_insert(false) |= !read.documents.is_empty();
         if let Some(Transaction { staged, .. }) = &self.transaction {
             read.documents.retain(|row| !staged.rows.contains_key(&row.key));
             let asked = keys.iter().take(read.asked);

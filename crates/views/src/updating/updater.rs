@@ -16,6 +16,7 @@ mod batches;
 mod erasures;
 mod letters;
 mod missing_parts;
+mod new_rows;
 mod reading;
 mod regressions;
 mod retention;
@@ -34,6 +35,7 @@ use crate::sink::{Offset, Sink, fingerprint};
 use crate::views::LiveView;
 use backlog::{BYTES_MAX, EVENTS_MAX};
 use batches::Obstacle;
+use new_rows::NewRows;
 use quokka_core::{CollectTree, EntityKey, EntityType, Partition, ShardId, StoredEvent, Version};
 use quokka_engine::partition::Partitions;
 use quokka_platform::clock::now_micros;
@@ -114,6 +116,7 @@ pub(crate) struct Updater {
     /// The number of events at which the next batch is full.
     events_max: usize,
     obstacle: Obstacle,
+    new_rows: NewRows,
     /// See [`Updater::is_whole`].
     is_whole: bool,
     /// The entity that kept the rows from being whole at the last cut: see [`missing_parts`].
@@ -186,6 +189,7 @@ impl Updater {
             missing_part: None,
             baseline,
             unpurged: Vec::new(),
+            new_rows: NewRows::default(),
             parts,
             types,
             saved: offsets.clone(),

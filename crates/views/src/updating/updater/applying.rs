@@ -56,8 +56,10 @@ impl Updater {
         waiting: &Versions,
         bytes_max: usize,
     ) -> Result<Outcome, Stopped> {
+        let only_adds = !due.iter().any(|it| self.parts.module.ends_contributions(it.event()));
         for attempt in 0..ATTEMPTS_MAX {
-            let staging = Staging { is_optimistic: attempt == 0, bytes_max };
+            let expects_new_rows = only_adds && self.new_rows.are_expected();
+            let staging = Staging { is_optimistic: attempt == 0, expects_new_rows, bytes_max };
             let mut writer = RowWriter::staged(self.sink(), self.parts.journal.record(), staging);
             let letters = self.apply(&mut writer, due, waiting).await;
             let bytes = writer.bytes();
@@ -68,7 +70,12 @@ impl Updater {
             if let Some(split) = self.find_split(batch, &letters) {
                 return Ok(Outcome::Split(split));
             }
-            if writer.commit().await? {
+            let has_found_rows = writer.has_found_rows();
+            let is_committed = writer.commit().await?;
+            if let Some(has_found_rows) = has_found_rows {
+                self.new_rows.note(is_committed && !has_found_rows);
+            }
+            if is_committed {
                 return Ok(Outcome::Committed { letters, bytes });
             }
         }
