@@ -25,7 +25,7 @@ use crate::collection::documents::{ELEMENTS, UNFIT};
 use crate::definition::value::Value;
 use crate::definition::{ColumnSet, Definition};
 use crate::rows::merge::Document;
-use crate::sink::query::{Field, Filter, Index, Ordering, Plan, Query, Test};
+use crate::sink::query::{Field, Filter, Index, Ordering, Query, Test};
 use crate::sink::{Fetch, Sink, SinkError};
 use std::sync::Arc;
 
@@ -123,13 +123,6 @@ fn restricted(
     sink.restricted(alternatives).ok_or_else(unsupported)
 }
 
-/// Whether a source has more candidates than `limit`.
-async fn exceeds(sink: &dyn Sink, source: &Source, limit: usize) -> Result<bool, SinkError> {
-    let plan = Plan { order: Vec::new(), index: source.plan.index };
-    let query = Query { filter: source.filter.clone(), plan, after: None, limit };
-    Ok(sink.cursor_after(&query).await?.is_some())
-}
-
 /// A planned query, and the rows that its route must leave to a scan.
 pub(super) struct Merge<'q> {
     pub(super) fields: &'q Fields,
@@ -198,10 +191,10 @@ impl Merge<'_> {
     async fn better_source(&self, other: Source, wanted: &[Ordering]) -> Result<Source, SinkError> {
         let own = self.unfit_source(wanted);
         for limit in self.count_limits() {
-            if !exceeds(&**self.sink, &own, limit).await? {
+            if !own.exceeds(&**self.sink, limit).await? {
                 return Ok(own);
             }
-            if other.fit.narrows() && !exceeds(&**self.sink, &other, limit).await? {
+            if other.fit.narrows() && !other.exceeds(&**self.sink, limit).await? {
                 return Ok(other);
             }
         }
@@ -227,13 +220,13 @@ impl Merge<'_> {
             return Ok(false);
         }
         let source = self.unfit_source(&[]);
-        exceeds(&**self.sink, &source, limit).await
+        source.exceeds(&**self.sink, limit).await
     }
 
     /// Whether its route is a scan, and neither that nor the unfit rows exceed `limit`.
     pub(super) async fn is_within(&self, limit: usize) -> Result<bool, SinkError> {
         let Method::Scan(scan) = &self.route.method else { return Ok(false) };
-        if exceeds(&*self.route.sink, scan.source(), limit).await? {
+        if scan.source().exceeds(&*self.route.sink, limit).await? {
             return Ok(false);
         }
         Ok(!self.has_more_unfit(limit).await?)

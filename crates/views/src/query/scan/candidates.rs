@@ -13,20 +13,18 @@ use crate::sink::query::{Field, Index, Query, Test, position};
 use crate::sink::{Fetch, Sink, SinkError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 /// The most rows of a page, and the size that it aims for.
 const PAGE_ROWS_MAX: usize = 4000;
 const PAGE_BYTES: usize = 4 << 20;
-/// For each page of an unordered source, the sink sorts all remaining entries. After this many, or
-/// one that has taken this long, it is likely to be cheaper to read the rest of the table.
-const SORTED_PAGES_MAX: usize = 12;
-const SORTING_TIME_MAX: Duration = Duration::from_millis(200);
+/// For each page of an unordered source, the sink sorts all remaining entries. Beyond this many, it
+/// is likely to be cheaper to read the rest of the table.
+const SORTED_ROWS_MAX: usize = 40_000;
 
 pub(super) struct Candidates<'s> {
     sink: &'s dyn Sink,
     source: &'s Source,
-    /// Replaces the sink once an unordered source has proved costly.
+    /// Replaces the sink once an unordered source has proved too large.
     without_branches: Option<Arc<dyn Sink>>,
     /// The query of the next page.
     query: Query,
@@ -78,13 +76,11 @@ impl<'s> Candidates<'s> {
         if !self.has_more || self.query.limit == 0 {
             return Ok(None);
         }
-        let began = Instant::now();
-        let page = self.read(fetch).await?;
-        self.advance(&page);
-        let is_costly = self.pages >= SORTED_PAGES_MAX || began.elapsed() > SORTING_TIME_MAX;
-        if self.source.is_unordered && is_costly && !self.budget.limits_rows() {
+        if self.pages == 1 && self.is_too_large_to_sort().await? {
             self.leave_branches();
         }
+        let page = self.read(fetch).await?;
+        self.advance(&page);
         Ok(Some(page))
     }
 
@@ -120,12 +116,17 @@ impl<'s> Candidates<'s> {
         self.query.limit = next_limit(rows.len(), bytes);
     }
 
+    async fn is_too_large_to_sort(&self) -> Result<bool, SinkError> {
+        if !self.source.is_unordered || self.budget.limits_rows() {
+            return Ok(false);
+        }
+        self.source.exceeds(self.sink, SORTED_ROWS_MAX).await
+    }
+
     /// An unordered source is read in the order of the keys, so its cursor stays valid.
     fn leave_branches(&mut self) {
-        if self.without_branches.is_none() {
-            self.without_branches = self.sink.among(Vec::new());
-            self.query.plan.index = Some(Index::Key);
-        }
+        self.without_branches = self.sink.among(Vec::new());
+        self.query.plan.index = Some(Index::Key);
     }
 }
 

@@ -6,7 +6,8 @@ use crate::definition::value::Kind;
 use crate::query::branches::{Branches, Fit};
 use crate::query::fields::{self, Fields};
 use crate::query::predicate::Conjunction;
-use crate::sink::query::{self, Field, Filter, GroupQuery, Index, Ordering, Plan, Test};
+use crate::sink::query::{self, Field, Filter, GroupQuery, Index, Ordering, Plan, Query, Test};
+use crate::sink::{Sink, SinkError};
 
 /// Where a scan gets its candidates.
 #[derive(Clone)]
@@ -70,6 +71,13 @@ impl Source {
         let plan = Plan { order: branches.order.clone(), index: None };
         let source = Source::new(filter, plan, branches.fit, wanted);
         Source { is_unordered: !branches.is_ordered, ..source }
+    }
+
+    /// Whether it has more candidates than `limit`.
+    pub(crate) async fn exceeds(&self, sink: &dyn Sink, limit: usize) -> Result<bool, SinkError> {
+        let plan = Plan { order: Vec::new(), index: self.plan.index };
+        let query = Query { filter: self.filter.clone(), plan, after: None, limit };
+        Ok(sink.cursor_after(&query).await?.is_some())
     }
 
     fn new(filter: Filter, plan: Plan, fit: Fit, wanted: &[Ordering]) -> Source {
