@@ -7,6 +7,7 @@ use quokka_core::{CollectTree, CommandName, Creates, EntityType, Json};
 use quokka_handler::{Description, HandlerSet, uses_graph};
 use quokka_views::Definition;
 use quokka_views::collection::documents::{ELEMENTS, UNFIT};
+use quokka_views::definition::spare::is_spare;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -60,6 +61,7 @@ impl Declared {
         for (name, definition) in views {
             let mut columns = definition.columns.clone();
             columns.retain(|name, _| name != UNFIT && !definition.elements.contains_key(name));
+            columns.retain(|name, _| !is_spare(name));
             // Filters and groups treat an array as its elements.
             for (name, kind) in &definition.elements {
                 columns.entry(name.trim_end_matches(ELEMENTS).to_owned()).or_insert(*kind);

@@ -4,6 +4,7 @@
 mod generation;
 mod prepared;
 
+use super::definition::Definition;
 use super::definition::search::TokenFormat;
 use super::fence;
 use super::rows::merge::CROWDED;
@@ -238,6 +239,34 @@ impl Catalog {
         let definition = encode(&Generation { shapes: Some(shapes), ..generation.clone() })?;
         let values = [("definition", Expr::val(definition))];
         self.update(VIEWS, values, is_of(view, generation.number)).await
+    }
+
+    /// Gives the current generation other code, unless it has changed since it was read.
+    pub(crate) async fn set_code(
+        &self,
+        view: &EntityType,
+        current: &Generation,
+        version: &str,
+        definition: Arc<Definition>,
+    ) -> Result<(), StoreError> {
+        let definition = encode(&Generation { definition, ..current.clone() })?;
+        let values = [("version", Expr::val(version)), ("definition", Expr::val(definition))];
+        let is_current = Expr::col("status").eq(GenerationStatus::Current.as_str());
+        let is_unchanged = is_current.and(Expr::col("version").eq(current.version.as_str()));
+        self.update(VIEWS, values, is_of(view, current.number).and(is_unchanged)).await
+    }
+
+    /// Marks those of these generations that are being built as replaced.
+    pub(crate) async fn abandon(
+        &self,
+        view: &EntityType,
+        numbers: &[u32],
+    ) -> Result<(), StoreError> {
+        let is_building = Expr::col("status").eq(GenerationStatus::Building.as_str());
+        let is_listed = Expr::col("generation").is_in(numbers.iter().copied());
+        let status = [("status", Expr::val(GenerationStatus::Old.as_str()))];
+        let is_of_view = Expr::col("view").eq(view.as_str());
+        self.update(VIEWS, status, is_of_view.and(is_listed).and(is_building)).await
     }
 
     /// Switches readers to this generation, and marks all earlier ones as replaced.

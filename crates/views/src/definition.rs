@@ -4,6 +4,7 @@
 pub mod decimal;
 pub(crate) mod order;
 pub mod search;
+pub mod spare;
 pub(crate) mod sums;
 pub(crate) mod time;
 pub(crate) mod totals;
@@ -97,6 +98,10 @@ pub struct Definition {
     /// The state of the stored search index. It is no part of the code.
     #[serde(skip)]
     pub token_format: TokenFormat,
+    /// How many of the last indexes were added to the table after its creation. It is no part of
+    /// the code.
+    #[serde(skip)]
+    pub added_indexes: usize,
     /// Whether a sink must write origins as before table format 9. It is not stored.
     #[serde(skip)]
     pub has_long_origins: bool,
@@ -141,6 +146,7 @@ struct Additions {
     weights: BTreeMap<String, u32>,
     elements: BTreeMap<String, Kind>,
     omits_states: bool,
+    added_indexes: usize,
     tokenizer: u32,
     /// The actual sink of an unfinished copy.
     copy_sink: Option<String>,
@@ -193,6 +199,7 @@ impl Definition {
         }
         definition.weights = additions.weights;
         definition.elements = additions.elements;
+        definition.added_indexes = additions.added_indexes;
         if let Some(sink) = additions.decimal_sink {
             definition.sink = sink;
         }
@@ -222,6 +229,7 @@ impl Definition {
             () if self.omits_states => DATABASE_WITHOUT_STATES,
             () if !self.totals.is_empty() => DATABASE_WITH_TOTALS,
             () if has_format || !self.weights.is_empty() || !decimals.is_empty() => &self.sink,
+            () if self.added_indexes > 0 => &self.sink,
             () => return serde_json::to_string(self),
         };
         let mut stored = serde_json::to_value(self)?;
@@ -230,6 +238,9 @@ impl Definition {
         stored["weights"] = serde_json::to_value(&self.weights)?;
         stored["elements"] = serde_json::to_value(&self.elements)?;
         stored["omits_states"] = self.omits_states.into();
+        if self.added_indexes > 0 {
+            stored["added_indexes"] = self.added_indexes.into();
+        }
         if has_format {
             let is_previous = self.token_format == TokenFormat::Previous;
             let format = if is_previous { PREVIOUS_TOKEN_FORMAT } else { TOKEN_FORMAT };
@@ -278,14 +289,14 @@ impl Definition {
         format!(r#"{text}{{"totals":{totals},"retain":{}}}"#, self.retain)
     }
 
-    /// Whether both store their rows in the same way, whatever their totals.
+    /// Whether both store their rows in the same way, whatever their totals and spare columns.
     pub(crate) fn has_same_rows(&self, other: &Definition) -> bool {
         let rows = |it: &Definition| Definition {
             totals: Vec::new(),
             retain: false,
             replace: false,
             partial: false,
-            ..it.clone()
+            ..it.without_spare_columns()
         };
         rows(self) == rows(other)
     }
@@ -440,7 +451,7 @@ impl Definition {
 
     /// Whether the strings of a column have a length limit.
     pub(crate) fn is_bounded(&self, column: &str) -> bool {
-        self.is_indexed(column) || self.is_grouped(column)
+        self.is_indexed(column) || self.is_grouped(column) || spare::is_spare(column)
     }
 
     /// Whether a column is part of an index.

@@ -162,6 +162,7 @@ impl Views {
                 definition: view.definition.clone(),
                 reason: view.reason.clone(),
                 shapes: view.shapes.clone(),
+                may_keep_rows: false,
             };
             for generation in std::iter::once(&current).chain(&view.building) {
                 if !generation.definition.is_from(entity_type) || generation.needs_history() {

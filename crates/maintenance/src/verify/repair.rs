@@ -67,7 +67,7 @@ async fn rebuild_views(store: &Arc<dyn Store>, plans: &[&Plan]) -> Result<(), St
         if plans.iter().any(|plan| newest.definition.is_from(&plan.partition.entity_type)) {
             let code = catalog.code(&view, newest.number).await?;
             let status = GenerationStatus::Building;
-            let next = Generation { number, status, reason: None, ..newest };
+            let next = Generation { number, status, reason: None, may_keep_rows: false, ..newest };
             catalog.insert_generation(&view, &next, code.as_ref()).await?;
         }
     }

@@ -90,7 +90,7 @@ pub enum Whereabouts<'w> {
     Entity(&'w EntityId),
 }
 
-/// The result of [`SqlStore::alter_table`].
+/// The result of [`SqlStore::alter_table`] and [`SqlStore::add_indexes`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Alteration {
     /// The table has the new definition.
@@ -239,6 +239,17 @@ pub trait SqlStore: Send + Sync + 'static {
         _lock_timeout: Duration,
     ) -> Result<Alteration, StoreError> {
         self.execute(vec![Sql::plain(statement)]).await.map(|_| Alteration::Done)
+    }
+
+    /// Whether the database can add an index to a large table while others read and write it.
+    fn adds_indexes_online(&self) -> bool {
+        false
+    }
+
+    /// Runs the `ALTER TABLE` that does so, for as long as it takes. Other statements queue behind
+    /// one that waits for its lock, so it gives that up after a second.
+    async fn add_indexes(&self, _statement: &str) -> Result<Alteration, StoreError> {
+        Err(StoreError::Unavailable("this store cannot add indexes online".into()))
     }
 
     /// The snapshots that a change of the tables could break, other than those of

@@ -43,10 +43,9 @@ pub mod tasks;
 pub mod unique;
 pub mod unique_builds;
 
-pub(crate) use database::Alteration;
 pub use database::{
-    Findings, Inspection, LeaseStore, Options, Selected, Snapshot, Snapshots, SqlStore, Store,
-    Whereabouts,
+    Alteration, Findings, Inspection, LeaseStore, Options, Selected, Snapshot, Snapshots, SqlStore,
+    Store, Whereabouts,
 };
 pub use error::{AppendError, OpenError, REPLACES_ORPHANED_CALL, StoreError};
 pub(crate) use events::{ADDED_COLUMNS, EVENT_COLUMNS, FIRST_READ, next_read};

@@ -53,6 +53,9 @@ pub struct Generation {
     /// The schema versions in which `map` gets all states. `None` if it is from a version of quokka
     /// that did not record them, so that it is due for a rebuild.
     pub shapes: Option<Shapes>,
+    /// Whether it exists only because of new code, and not to replace doubtful rows. The current
+    /// generation may then take that code instead, if it needs only more indexes for it.
+    pub may_keep_rows: bool,
 }
 
 /// What is stored in addition to the definition.
@@ -60,6 +63,7 @@ pub struct Generation {
 #[serde(default)]
 struct Additions {
     shapes: Option<Shapes>,
+    may_keep_rows: bool,
     prepared_by: Option<u64>,
     /// What the definition stores as its sink.
     prepared_sink: Option<String>,
@@ -75,6 +79,7 @@ impl Generation {
             definition: self.definition.with_token_format(TokenFormat::Current),
             reason: None,
             shapes,
+            may_keep_rows: false,
         }
     }
 
@@ -107,6 +112,9 @@ impl Generation {
         if let Some(shapes) = &self.shapes {
             stored["shapes"] = serde_json::to_value(shapes)?;
         }
+        if self.may_keep_rows {
+            stored["may_keep_rows"] = true.into();
+        }
         if let Some(id) = self.preparation() {
             stored["prepared_by"] = id.into();
             stored["prepared_sink"] = stored["sink"].take();
@@ -120,7 +128,8 @@ impl Generation {
 pub(super) fn read(cells: [Option<String>; 6]) -> Option<(EntityType, Generation)> {
     let [view, number, version, status, text, reason] = cells;
     let mut text = text?;
-    let Additions { shapes, prepared_by, prepared_sink } = serde_json::from_str(&text).ok()?;
+    let Additions { shapes, may_keep_rows, prepared_by, prepared_sink } =
+        serde_json::from_str(&text).ok()?;
     if let Some(sink) = prepared_sink {
         let mut stored: serde_json::Value = serde_json::from_str(&text).ok()?;
         stored["sink"] = sink.into();
@@ -139,6 +148,7 @@ pub(super) fn read(cells: [Option<String>; 6]) -> Option<(EntityType, Generation
         definition: Arc::new(Definition::stored(&text).ok()?),
         reason,
         shapes,
+        may_keep_rows,
     };
     Some((EntityType::trusted(&view?), generation))
 }
@@ -169,6 +179,7 @@ mod tests {
                 definition: Arc::new(definition.clone()),
                 reason: None,
                 shapes,
+                may_keep_rows: status == GenerationStatus::Building,
             };
             let text = generation.encode().unwrap();
             let names_sink = Definition::stored(&text).unwrap().sink == definition.sink;

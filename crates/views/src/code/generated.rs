@@ -11,6 +11,7 @@
 use super::module::{Map, Mapped, Module};
 use crate::collection::columns::{self, Columns};
 use crate::collection::documents::{self, ELEMENTS, ID, METADATA, STATE, UNFIT};
+use crate::collection::spare_fields::SpareFields;
 use crate::collection::state_schema::{Allowed, StateSchema};
 use crate::definition::Total;
 use crate::definition::value::Kind;
@@ -54,7 +55,11 @@ pub fn modules(handlers: &HandlerSet) -> Result<Vec<Module>, Vec<Problem>> {
     for (name, code) in handlers {
         match code.query().map(|query| define(&**code, query)) {
             None => {}
-            Some(Ok(definition)) => modules.push(module(name.as_str(), Arc::new(definition))),
+            Some(Ok(definition)) => {
+                let schema = StateSchema::new(code.description().schemas.state.as_ref());
+                let module = module(name.as_str(), Arc::new(definition));
+                modules.push(Module { spare_fields: SpareFields::of(&schema), ..module });
+            }
             Some(Err(errors)) => problems.extend(errors.into_iter().map(|it| problem(&**code, it))),
         }
     }
@@ -175,6 +180,7 @@ fn define(code: &dyn Handlers, query: &Json) -> Result<Definition, Vec<String>> 
         weights: weights.iter().map(|(name, weight)| (column(name), *weight)).collect_tree(),
         elements: BTreeMap::new(),
         token_format: search::TokenFormat::Current,
+        added_indexes: 0,
         has_long_origins: false,
     };
     let typed = declared.columns.iter().map(|(name, kind)| (column(name), Some(*kind)));

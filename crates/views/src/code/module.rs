@@ -9,6 +9,7 @@
 use super::imports;
 use crate::catalog::{Code, Shapes};
 use crate::collection::documents;
+use crate::collection::spare_fields::SpareFields;
 use crate::definition::{Definition, FIELDS, KnownNames, search};
 use crate::rows::change::{self, Change};
 use async_trait::async_trait;
@@ -88,6 +89,8 @@ pub struct Module {
     pub(crate) shapes: Option<Shapes>,
     /// The preparation that has the migrations to those versions until they are active.
     pub(crate) preparation: Option<u64>,
+    /// What the view of a type may store beyond its definition.
+    pub(crate) spare_fields: SpareFields,
 }
 
 impl Module {
@@ -111,6 +114,7 @@ impl Module {
             map,
             shapes: None,
             preparation: None,
+            spare_fields: SpareFields::default(),
         }
     }
 
@@ -277,6 +281,7 @@ pub fn load<'a>(
                 map: Arc::new(JsMap { handlers, definition, chunk_events_max: EVENTS_MAX.into() }),
                 shapes: None,
                 preparation: None,
+                spare_fields: SpareFields::default(),
             });
         }
         if problems.is_empty() { Ok(modules) } else { Err(LoadError::Sources(problems)) }

@@ -3,6 +3,7 @@
 use super::dependence::{EQUALS_NO_TEXT, EQUALS_NO_VALUE};
 use super::documents::{self, COMMITTED_AT, ELEMENTS, SHAPE, STATE, UNFIT, VERSION};
 use super::paths::{Located, Paths};
+use crate::definition::spare::{is_spare, unmarked};
 use crate::definition::value::{Kind, Value};
 use crate::definition::{ColumnSet, Definition};
 use crate::rows::change::INDEXED_MAX;
@@ -56,7 +57,7 @@ impl Fit {
 }
 
 fn is_from_state(column: &str) -> bool {
-    !documents::is_metadata(column) && column != UNFIT
+    !documents::is_metadata(column) && unmarked(column) != UNFIT
 }
 
 /// The set in a value of the column [`UNFIT`], with its flags.
@@ -100,7 +101,7 @@ pub(crate) fn differences<'d>(
         let is_ignored = stored_set & FLAGS == 0 && (stored_set & allowed_set) >> at & 1 == 1;
         let differs = !is_ignored && stored.get(at) != expected.get(at);
         let is_wrong = if name == UNFIT { is_set_wrong } else { differs };
-        wrong.extend(is_wrong.then_some(name.as_str()));
+        wrong.extend(is_wrong.then(|| unmarked(name)));
     }
     wrong
 }
@@ -137,7 +138,7 @@ impl Columns {
     ) -> Vec<Value> {
         let (mut values, unfit) = self.of(state);
         for (value, name) in values.iter_mut().zip(self.definition.columns.keys()) {
-            *value = match name.as_str() {
+            *value = match unmarked(name) {
                 VERSION => Value::Integer(version as i64),
                 COMMITTED_AT => Value::Time(committed_at),
                 STATE if !self.definition.omits_states => Value::Json(state.to_owned()),
@@ -172,9 +173,11 @@ impl Columns {
         (values, unfit | worst.flags())
     }
 
-    /// How many values of a row do not fit.
-    pub(crate) fn count_unfit(&self, values: &[Value]) -> u32 {
-        (unfit_of(&self.definition, values) & !FLAGS).count_ones()
+    /// How many values of a row do not fit a declared column.
+    pub(crate) fn count_unfit(&self, values: &[Value]) -> usize {
+        let unfit = unfit_of(&self.definition, values);
+        let columns = self.definition.columns.keys().enumerate();
+        columns.filter(|(at, name)| unfit >> at & 1 == 1 && !is_spare(name)).count()
     }
 
     fn scalar(&self, name: &str, kind: Kind, json: &str) -> (Value, Fit) {
@@ -214,7 +217,7 @@ impl Columns {
 
 fn steps<'n>(definition: &Definition, column: &'n str) -> impl Iterator<Item = &'n str> + use<'n> {
     let array = column.strip_suffix(ELEMENTS).filter(|_| definition.elements.contains_key(column));
-    documents::steps(array.unwrap_or(column))
+    documents::steps(array.unwrap_or(unmarked(column)))
 }
 
 #[cfg(test)]

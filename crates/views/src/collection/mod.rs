@@ -4,4 +4,5 @@ pub mod columns;
 pub(crate) mod dependence;
 pub mod documents;
 pub mod paths;
+pub(crate) mod spare_fields;
 pub(crate) mod state_schema;

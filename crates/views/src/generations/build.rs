@@ -113,6 +113,7 @@ struct Builder {
 
 impl Builder {
     async fn run(mut self, stop: CancellationToken) {
+        stop.run_until_cancelled(Box::pin(self.try_in_place())).await;
         let mut reason = self.generation.reason.clone();
         let mut backoff = Backoff::between(RETRY_MIN, RETRY_MAX);
         while !stop.is_cancelled() {
@@ -156,6 +157,15 @@ impl Builder {
         }
         // Another node may update it from now on, and report its lag.
         self.metrics.set(0, Duration::ZERO, 0);
+    }
+
+    /// Returns once the generation is known to be abandoned, or if it must be built.
+    async fn try_in_place(&mut self) {
+        let is_building = |status: &GenerationStatus| *status == GenerationStatus::Building;
+        let may_try = self.generation.may_keep_rows && is_building(&self.generation.status);
+        if may_try && self.views.index_in_place(&self.view, &self.generation).await {
+            let _ = self.status.wait_for(|status| !is_building(status)).await;
+        }
     }
 
     /// Logs and stores why the view has stopped, or that it has resumed, if that has changed.

@@ -2,6 +2,7 @@
 
 mod backups;
 pub(crate) mod build;
+mod in_place;
 pub(crate) mod kept_rows;
 pub(crate) mod preparation;
 mod publisher;

@@ -113,7 +113,10 @@ impl Views {
         Ok(has_abandoned)
     }
 
-    async fn generations_now(&self, view: &EntityType) -> Result<Vec<Generation>, StoreError> {
+    pub(super) async fn generations_now(
+        &self,
+        view: &EntityType,
+    ) -> Result<Vec<Generation>, StoreError> {
         Ok(self.0.catalog.generations().await?.remove(view).unwrap_or_default())
     }
 
@@ -196,7 +199,7 @@ impl Preparation {
             catalog.code(view, newest.number).await?
         } else {
             generation.version.clone_from(&module.version);
-            generation.definition = module.definition.clone();
+            generation.definition = views.with_spare_columns(module, module.definition.clone());
             module.files.as_deref().cloned()
         };
         let active = views.active_shapes(&generation.definition);

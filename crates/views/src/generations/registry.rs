@@ -238,9 +238,11 @@ impl Views {
             let building = newest_with(GenerationStatus::Building);
             let prepared = generations.iter().filter(|it| self.prepares(it));
             to_update.extend(prepared.map(|generation| (view.clone(), generation.clone())));
-            // A task keeps the schema versions that it has started with.
+            // A task keeps the schema versions and the definition that it has started with.
             let previous = before.get(view).filter(|it| it.generation == current.number);
-            if previous.is_some_and(|it| it.shapes != current.shapes) {
+            if previous.is_some_and(|it| {
+                it.shapes != current.shapes || it.definition != current.definition
+            }) {
                 self.update_tasks().remove(&(view.clone(), current.number));
             }
             if is_updated_here(view) {
@@ -363,8 +365,9 @@ impl Views {
     /// Rebuilds a view alongside its current generation, and returns the number of the new one. A
     /// build in progress is reused, unless it has stopped.
     pub async fn rebuild(&self, view: &LiveView) -> Result<u32, StoreError> {
+        let reads_log = |it: &Generation| !it.is_unfinished_copy() && !it.may_keep_rows;
         match &view.building {
-            Some(building) if building.reason.is_none() && !building.is_unfinished_copy() => {
+            Some(building) if building.reason.is_none() && reads_log(building) => {
                 Ok(building.number)
             }
             Some(stopped) => self.replace_generation(&view.name, stopped.number).await,

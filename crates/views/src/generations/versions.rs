@@ -172,9 +172,10 @@ impl Views {
             number,
             version: module.version.clone(),
             status,
-            definition: module.definition.clone(),
+            definition: self.with_spare_columns(module, module.definition.clone()),
             reason: None,
             shapes: Some(self.active_shapes(&module.definition)),
+            may_keep_rows: self.may_keep_rows(module, known),
         };
         if known.is_empty() {
             // Only a user who may delete can have dropped a view, so this may fail.
@@ -221,7 +222,7 @@ impl Views {
         generation: &Generation,
     ) -> Option<Arc<Definition>> {
         let module = self.0.modules.load().by_name.get(view).cloned()?;
-        let (own, stored) = (&module.definition, &generation.definition);
+        let (own, stored) = (&module.definition, generation.definition.without_spare_columns());
         let is_same_index = module.is_generated() && module.version == generation.version;
         let differs = own.columns != stored.columns || own.elements != stored.elements;
         (is_same_index && differs && self.0.parts.owners.has_no_earlier_version())
@@ -251,6 +252,7 @@ impl Views {
             if let Some(definition) = self.changed_columns(view, newest) {
                 next.definition = definition;
             }
+            next.definition = self.with_spare_columns(module, next.definition);
             self.0.catalog.insert_generation(view, &next, code.as_ref()).await?;
         } else if !self.insert_own(&modules, module, known).await? {
             // The code of a view in Rust is not stored, so only this node's can run here.

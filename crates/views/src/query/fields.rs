@@ -7,6 +7,7 @@
 use super::period::Period;
 use crate::collection::documents::{self, UNFIT};
 use crate::collection::state_schema::{Allowed, StateSchema};
+use crate::definition::spare::is_spare;
 use crate::definition::value::Kind;
 use crate::definition::{ColumnSet, Definition, KEY};
 use crate::sink::query::{Field, GroupQuery};
@@ -152,7 +153,8 @@ impl Fields {
                 return Err(message.into());
             }
         }
-        match Field::find(name, &self.definition.columns).filter(|_| name != UNFIT) {
+        let is_hidden = name == UNFIT || is_spare(name);
+        match Field::find(name, &self.definition.columns).filter(|_| !is_hidden) {
             Some(_) if self.definition.elements.contains_key(name) => {
                 Err(format!("a query names the array {name} without []").into())
             }

@@ -107,7 +107,7 @@ pub struct Documents {
 pub enum Fetch {
     /// The values, the origin and the revision.
     All,
-    /// Only the values.
+    /// Only the values. Null may replace those of spare columns.
     Values,
     /// Only the values of these columns, and of those that the rows are sorted by. Null may replace
     /// the others.

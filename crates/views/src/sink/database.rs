@@ -5,6 +5,7 @@
 //! row, and deleted rows. Each statement is atomic, and the reads of a response share a
 //! [`Snapshot`].
 
+mod added_indexes;
 mod branches;
 mod cells;
 mod elements;
@@ -31,6 +32,7 @@ use super::{
 };
 use crate::catalog::{OFFSET_KEY, OFFSETS};
 use crate::collection::documents::{self, ScalarField};
+use crate::definition::spare::is_spare;
 use crate::definition::value::Value;
 use crate::definition::{ColumnSet, Definition, KEY};
 use crate::offload::offload;
@@ -233,8 +235,14 @@ impl Database {
     ) -> Result<(Vec<Document>, bool), SinkError> {
         let mut all = Statement::select();
         all.from(name(&self.table)).column(KEY);
-        for (at, column) in self.columns.iter().enumerate() {
-            let is_unused = matches!(fetch, Fetch::Only(used) if used >> at & 1 == 0);
+        for (at, (column, path)) in
+            self.columns.iter().zip(self.definition.columns.keys()).enumerate()
+        {
+            let is_unused = match fetch {
+                Fetch::All => false,
+                Fetch::Values => is_spare(path),
+                Fetch::Only(used) => used >> at & 1 == 0,
+            };
             all.expr(if is_unused { Expr::cust("NULL") } else { Expr::col(name(column)) });
         }
         if fetch == Fetch::All {

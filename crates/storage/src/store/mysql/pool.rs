@@ -10,6 +10,7 @@
 //! `wait_timeout`, and a statement sent then would have an unknown outcome. Only reads are
 //! repeated.
 
+mod alter;
 mod congestion;
 mod durability;
 mod failure;
@@ -308,14 +309,11 @@ impl Pool {
             let Abort::Time(time) = abort else { return self.query(statement).await };
             return timeout(time, self.query(statement)).await.map_err(|_| Failure::TimedOut)?;
         }
-        let mut borrowed = self.borrow(None).await.map_err(Failure::NotSent)?;
-        if let (Abort::Locks(_), Some(conn)) = (abort, &mut borrowed.conn) {
-            // No second connection may be available for the kill. This one is not reused.
-            borrowed.generation = NOT_REUSABLE;
-            let set =
-                timeout(self.0.statement_timeout, conn.query_drop("SET lock_wait_timeout = 1"));
-            set.await.map_err(|_| Failure::TimedOut)?.map_err(Failure::Sent)?;
-        }
+        let borrowed = match abort {
+            // No second connection may be available for the kill.
+            Abort::Locks(_) => self.borrow_to_alter().await?,
+            Abort::Time(_) => self.borrow(None).await.map_err(Failure::NotSent)?,
+        };
         self.run(Ok(borrowed), statement, Some(abort), usize::MAX).await.map(|output| output.rows)
     }
 

@@ -586,11 +586,24 @@ impl SqlStore for MysqlStore {
         statement: &str,
         lock_timeout: Duration,
     ) -> Result<Alteration, StoreError> {
-        match self.pool.query_within(statement.as_bytes(), Abort::Locks(lock_timeout)).await {
-            Ok(_) => Ok(Alteration::Done),
-            Err(Failure::Sent(error)) if mysql_is_interrupted(&error) => Ok(Alteration::Locked),
-            Err(failure) => Err(setup_error(failure)),
-        }
+        let altered = self.pool.query_within(statement.as_bytes(), Abort::Locks(lock_timeout));
+        alteration(altered.await.map(drop))
+    }
+
+    fn adds_indexes_online(&self) -> bool {
+        true
+    }
+
+    async fn add_indexes(&self, statement: &str) -> Result<Alteration, StoreError> {
+        alteration(self.pool.alter_without_timeout(statement).await)
+    }
+}
+
+fn alteration(outcome: Result<(), Failure>) -> Result<Alteration, StoreError> {
+    match outcome {
+        Ok(()) => Ok(Alteration::Done),
+        Err(Failure::Sent(error)) if mysql_is_interrupted(&error) => Ok(Alteration::Locked),
+        Err(failure) => Err(setup_error(failure)),
     }
 }
 

@@ -17,6 +17,7 @@ mod sqlite;
 use super::{DELETED, Database};
 use crate::collection::documents::{self, ELEMENTS, IN_STATE, STATE, ScalarField, UNFIT};
 use crate::definition::decimal::SORT_DIGITS;
+use crate::definition::spare::is_spare;
 use crate::definition::value::Kind;
 use crate::definition::{COLUMN_MAX, ColumnSet, KEY};
 use crate::sink::SinkError;
@@ -85,7 +86,7 @@ impl Database {
         let mut stored = vec![(KEY, KEY)];
         let mut columns = vec![self.quoted(KEY)];
         for (at, (path, kind)) in self.definition.columns.iter().enumerate() {
-            if path != UNFIT && (has_states || path != STATE) {
+            if path != UNFIT && !is_spare(path) && (has_states || path != STATE) {
                 let column = Stored { at, path, kind: *kind, has_unfit: (unfit >> at) & 1 == 1 };
                 let value = self.stored_value(&column, fields);
                 columns.push(format!("{value} AS {}", self.quoted(&self.columns[at])));

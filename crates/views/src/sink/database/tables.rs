@@ -50,15 +50,10 @@ impl Database {
                 continue;
             }
             let mut index = sea_query::Index::create();
-            // SQLite does not append the key to an index implicitly.
-            index.name(self.index_name(number)).col(name(DELETED));
-            let key = (dialect == Dialect::Sqlite).then_some(KEY);
-            columns
-                .iter()
-                .filter_map(|column| self.definition.column(column))
-                .map(|(column, _)| self.columns[column].as_str())
-                .chain(key)
-                .for_each(|column| drop(index.col(name(column)).to_owned()));
+            index.name(self.index_name(number));
+            for column in self.columns_of_index(number) {
+                index.col(name(column));
+            }
             if dialect == Dialect::Sqlite {
                 further.push(dialect.schema(index.table(name(&self.table)).if_not_exists()));
             } else {
@@ -135,8 +130,22 @@ impl Database {
         defined.null().take()
     }
 
+    /// The SQL names of the columns of an index.
+    pub(super) fn columns_of_index(&self, number: usize) -> Vec<&str> {
+        let declared = self.definition.indexes[number].iter();
+        let positions = declared.filter_map(|column| self.definition.column(column));
+        let mut columns = vec![DELETED];
+        columns.extend(positions.map(|(column, _)| self.columns[column].as_str()));
+        // SQLite does not append the key to an index implicitly.
+        columns.extend((self.store.dialect() == Dialect::Sqlite).then_some(KEY));
+        columns
+    }
+
     /// Names are unique in each table, and in SQLite in the whole database.
     pub(super) fn index_name(&self, number: usize) -> String {
+        if self.added_indexes().contains(&number) {
+            return self.name_of_added_index(number);
+        }
         format!("quokka_i{number}_{}_{}", self.generation, self.view)
     }
 

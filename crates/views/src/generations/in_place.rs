@@ -1,0 +1,102 @@
+//! Gives a queryable type new indexes without a rebuild, where the database can add them online.
+//!
+//! New code inserts a generation as always. If the current one already has every column that the
+//! code needs, as a [spare](crate::definition::spare) one or not, the task of the new generation
+//! adds the indexes to the current table, stores the code there, and abandons its own generation.
+//! Each step can be repeated. If one fails, the generation is built like any other.
+
+use crate::catalog::{Generation, GenerationStatus, newest};
+use crate::code::module::Module;
+use crate::definition::Definition;
+use crate::sink::database::Database;
+use crate::views::Views;
+use quokka_core::EntityType;
+use quokka_storage::store::{Alteration, StoreError};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How often to try while a dump or a long query holds the table, and the pause after each time.
+/// Each attempt holds up the view for a second.
+const ATTEMPTS_MAX: usize = 3;
+const PAUSE: Duration = Duration::from_secs(3);
+
+impl Views {
+    /// Earlier versions know neither spare columns nor added indexes.
+    fn may_add_indexes(&self, module: &Module) -> bool {
+        module.is_generated() && self.0.parts.store.adds_indexes_online() && self.is_lean()
+    }
+
+    /// What a new generation stores for a definition.
+    pub(super) fn with_spare_columns(
+        &self,
+        module: &Module,
+        definition: Arc<Definition>,
+    ) -> Arc<Definition> {
+        if !self.may_add_indexes(module) {
+            return definition;
+        }
+        Arc::new(module.spare_fields.added_to(&definition))
+    }
+
+    /// See [`Generation::may_keep_rows`]. A rebuild that is under way must not be lost.
+    pub(super) fn may_keep_rows(&self, module: &Module, known: &[Generation]) -> bool {
+        let has_no_rebuild = newest(known)
+            .is_some_and(|it| it.status == GenerationStatus::Current || it.may_keep_rows);
+        has_no_rebuild && self.may_add_indexes(module)
+    }
+
+    /// Returns whether the current generation has taken the code of this one, which is abandoned.
+    pub(super) async fn index_in_place(&self, view: &EntityType, next: &Generation) -> bool {
+        match self.try_in_place(view, next).await {
+            Ok(is_done) => is_done,
+            Err(error) => {
+                tracing::warn!(%view, %error, "cannot add an index to the table; rebuilding it");
+                false
+            }
+        }
+    }
+
+    async fn try_in_place(&self, view: &EntityType, next: &Generation) -> Result<bool, StoreError> {
+        let catalog = &self.0.catalog;
+        let known = self.generations_now(view).await?;
+        let current = current_of(&known).filter(|it| it.shapes == next.shapes);
+        let Some(current) = current.filter(|it| it.number < next.number) else { return Ok(false) };
+        let Some(definition) = current.definition.extended_to(&next.definition) else {
+            return Ok(false);
+        };
+        let definition = Arc::new(definition);
+        let store = self.0.parts.store.clone();
+        add_indexes(&Database::new(store, view, current.number, definition.clone())).await?;
+        // The code may have changed again meanwhile.
+        if newest(&self.generations_now(view).await?).is_none_or(|it| it.number != next.number) {
+            return Ok(false);
+        }
+        catalog.set_code(view, current, &next.version, definition).await?;
+        let known = self.generations_now(view).await?;
+        if current_of(&known).is_none_or(|it| it.version != next.version) {
+            return Ok(false);
+        }
+        let is_replaced =
+            |it: &&Generation| it.status == GenerationStatus::Building && it.number <= next.number;
+        let replaced = Vec::from_iter(known.iter().filter(is_replaced).map(|it| it.number));
+        catalog.abandon(view, &replaced).await?;
+        tracing::info!(%view, generation = current.number, "a view was indexed in place");
+        self.0.refresh_now.notify_one();
+        Ok(true)
+    }
+}
+
+fn current_of(known: &[Generation]) -> Option<&Generation> {
+    known.iter().find(|it| it.status == GenerationStatus::Current)
+}
+
+async fn add_indexes(table: &Database) -> Result<(), StoreError> {
+    for _ in 0..ATTEMPTS_MAX {
+        match table.add_indexes().await? {
+            Alteration::Done => return Ok(()),
+            Alteration::Locked => sleep(PAUSE).await,
+        }
+    }
+    Err(StoreError::Unavailable("a backup or a long query is using the table".into()))
+}
