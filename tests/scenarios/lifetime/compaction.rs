@@ -4,6 +4,8 @@ use super::*;
 use crate::archive::{archive, execute};
 use futures_util::future::join_all;
 
+const FORMAT_MARKER: &str = "quokka_archive_files WHERE entity_type = 'quokka_needs_version_0_25'";
+
 on_each_engine!(a_deleted_entity_leaves_no_row_and_loses_nothing, no_row, on_vitess);
 async fn no_row(db: TestDb) {
     let (code, files) = (users(""), tempfile::tempdir().unwrap());
@@ -48,12 +50,12 @@ async fn no_row(db: TestDb) {
 
     // A restore brings back every row, and the format stays.
     server.stop();
-    assert!(select(&db, "SELECT schema_version FROM quokka_meta").await.starts_with('8'));
+    assert_eq!(rows(&db, FORMAT_MARKER).await, 1);
     let server = setup.set("archive.after", "100years").start();
     has(&archive(&server, "restore").await, 200, "");
     let files = "quokka_archive_files WHERE entity_type = 'user'";
     assert_eq!((rows(&db, "user").await, rows(&db, files).await), (606, 0));
-    assert!(select(&db, "SELECT schema_version FROM quokka_meta").await.starts_with('8'));
+    assert_eq!(rows(&db, FORMAT_MARKER).await, 1);
     let node = Api::at(&server.base);
     assert_eq!(node.command("user/u20/add", "once", Value::Null).await.body, added.body);
     assert_eq!(node.ok("user/u24/make", json!({"name": 24, "euros": 5})).await["version"], 3);
@@ -90,7 +92,7 @@ async fn without_compaction_the_format_stays() {
     node.make_users(30).await;
     to_each(&node, "remove", 0..30).await;
     assert_eq!((run(&server).await, rows(&db, "user").await), (60, 30));
-    assert_ne!(select(&db, "SELECT schema_version FROM quokka_meta").await, "8");
+    assert_eq!(rows(&db, FORMAT_MARKER).await, 0);
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Operating a server: settings, database configurations, upgrades, `quokka verify` and metrics.
 
 mod databases;
+mod lean_format;
 mod monitoring;
 mod rollback;
 mod settings;

@@ -10,6 +10,7 @@ use crate::support::server::Database;
 use crate::support::test_db::TestDb;
 use mysql_async::prelude::Queryable;
 use quokka_platform::task;
+use quokka_storage::log::archive::Archive;
 use serde_json::json;
 
 on_both_servers! { database:
@@ -34,13 +35,13 @@ async fn format_5_opens_intact_and_keeps_its_hashes() {
     assert_eq!(again.header("idempotency-replayed"), Some("true"));
     post(&client(), &server.base, "note/a/add", "new", "5").await.unwrap();
     assert_output(setup.run(&against), true, &["read 7 events", "is a prefix"]);
-    let noted = "SELECT schema_version || ' ' || format || ' ' || oldest_program FROM quokka_meta, quokka_formats";
+    let noted = "SELECT oldest_program FROM quokka_formats WHERE format = 7";
     let noted: String = file.query_row(noted, [], |row| row.get(0)).unwrap();
-    assert_eq!(noted, "7 7 0.30.0");
+    assert_eq!(noted, "0.30.0");
 
     // Only `quokka_meta` decides whether a later format opens.
-    execute(&db, "INSERT INTO quokka_formats VALUES (9, 'later', 'this')").await;
-    for (oldest, opens) in [(8, true), (9, false)] {
+    execute(&db, "INSERT INTO quokka_formats VALUES (10, 'later', 'this')").await;
+    for (oldest, opens) in [(9, true), (10, false)] {
         execute(&db, &format!("UPDATE quokka_meta SET schema_version = {oldest}")).await;
         assert_eq!(setup.try_start().is_ok(), opens);
     }
@@ -103,6 +104,7 @@ async fn format_8_opens_with_compacted_and_dropped_events_and_keeps_its_hashes()
     let against = ["verify", "--against", "tests/samples/schema-8.txt"];
     assert_output(setup.run(&against), true, &["is a prefix"]);
 
+    let archive = Archive::new(crate::documents::open(&db).await, None, u64::MAX);
     let server = setup.start();
     let add = async |entity: &str, id: &str| {
         post(&client(), &server.base, &format!("{entity}/add"), id, "\"two\"").await.unwrap()
@@ -116,12 +118,14 @@ async fn format_8_opens_with_compacted_and_dropped_events_and_keeps_its_hashes()
     assert_eq!(add("memo/gone", "c1").await.json()["version"], 1);
     assert_eq!(add("memo/gone", "new").await.json()["version"], 3);
     assert_eq!(add("memo/a", "new").await.json()["response"], 4);
+    archive.list.begin_lean_format().await.unwrap();
+    assert!(archive.refresh().await.unwrap().is_compact);
     // Retention has dropped the first events of this entity, and kept its state.
     assert_eq!(read(&server, "/v1/entities/draft/d?version=1").await.status, 410);
     assert_eq!(add("draft/d", "new").await.json()["response"], 4);
     assert_output(setup.run(&against), true, &["is a prefix"]);
     let format = file.query_row("SELECT schema_version FROM quokka_meta", [], |row| row.get(0));
-    assert_eq!(format, Ok(8));
+    assert_eq!(format, Ok(9));
 }
 
 async fn an_upgrade_waits_for_a_dump_without_blocking_writes(database: Database) {

@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 const OLD_KEYS: &str = "SELECT `key` FROM quokka_v1__item ORDER BY `key`";
 
 /// Begins a transaction as a dump does, and waits until the server lists it.
-async fn begin_dump(dump: &mut Conn) {
+pub(super) async fn begin_dump(dump: &mut Conn) {
     let begin = "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ; \
         START TRANSACTION WITH CONSISTENT SNAPSHOT";
     dump.query_drop(begin).await.unwrap();

@@ -9,6 +9,7 @@ mod csv_round_trip;
 mod filters;
 mod find;
 mod fresh;
+mod in_place;
 mod jobs;
 mod lifecycle;
 mod locks;

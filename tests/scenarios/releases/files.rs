@@ -98,9 +98,9 @@ async fn a_release_wins_over_files_even_if_they_are_broken() {
     assert_eq!(node.price().await, 1);
     node.shows_tag(1).await;
     let stored = "SELECT schema_version FROM quokka_meta UNION ALL SELECT shape FROM quokka_rules";
-    assert_eq!(select(&db, stored).await, "7 0");
+    assert_eq!(select(&db, stored).await, "9 0");
     has(&node.deploy(upload(1)).await, 200, r#""release":3"#);
-    assert_eq!(select(&db, stored).await, "7 4294967296");
+    assert_eq!(select(&db, stored).await, "9 4294967296");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

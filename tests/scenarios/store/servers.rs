@@ -75,7 +75,7 @@ async fn a_newer_schema_fails_to_open(database: Database) {
     database.admin().await.query_drop("UPDATE quokka_meta SET schema_version = 99").await.unwrap();
     assert!(matches!(
         open(&options(database.url())).await.map(|_| ()),
-        Err(OpenError::Newer { stored: 99, known: 8 })
+        Err(OpenError::Newer { stored: 99, known: 9 })
     ));
 }
 

@@ -52,7 +52,7 @@ async fn a_newer_schema_fails_to_open() {
     file.raw().execute("UPDATE quokka_meta SET schema_version = 99", []).unwrap();
     assert!(matches!(
         open(&options(file.url())).await.map(|_| ()),
-        Err(OpenError::Newer { stored: 99, known: 8 })
+        Err(OpenError::Newer { stored: 99, known: 9 })
     ));
 }
 

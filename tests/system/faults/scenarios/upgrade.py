@@ -1,4 +1,4 @@
-"""A rolling upgrade of two nodes under load, and the downgrade back."""
+"""A rolling upgrade of two nodes under load, a downgrade halfway, and the new table format."""
 import collections
 import itertools
 import threading
@@ -14,6 +14,7 @@ OPENING_BALANCE = 1_000_000
 CLIENTS = 6
 # How many rounds each client completes before the cluster changes again.
 ROUNDS = 8
+FORMAT_RAISED = "the table format was raised"
 
 
 class Client:
@@ -120,9 +121,9 @@ def rolling_upgrade_and_downgrade_fail_no_command(env, topology):
         until("the clients have made progress", is_reached)
 
     keep_load()
-    # The node that keeps running leads, so each version leads the other, in both directions.
+    # The node that keeps running leads, so each version leads the other.
     old, new = env.old_binary, env.binary
-    for node, binary in ((a, new), (b, new), (a, old), (b, old)):
+    for node, binary in ((a, new), (a, old), (b, new), (a, new)):
         node.is_being_replaced = True
         expect("the exit code of the stopped node", node.stop(), 0)
         keep_load()
@@ -135,6 +136,11 @@ def rolling_upgrade_and_downgrade_fail_no_command(env, topology):
             for deploying in nodes:
                 deploy(deploying, next(revisions))
             keep_load()
+    for node in nodes:
+        expect("whether the format began early", FORMAT_RAISED in node.log(), False)
+    until("the table format is raised", lambda: any(FORMAT_RAISED in node.log() for node in nodes),
+          seconds=180)
+    keep_load()
     stopping.set()
     for run in runs:
         run.result()
@@ -149,6 +155,4 @@ def rolling_upgrade_and_downgrade_fail_no_command(env, topology):
         # Each of the four replacements may break the link and then find another version.
         link_lines = [line for line in lines if "its commands locally" in line]
         expect(f"whether {link_lines} are few", len(link_lines) <= 12, True)
-    for binary in (old, new):
-        a.binary = binary
-        a.verify("--views")
+    a.verify("--views")
