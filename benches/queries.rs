@@ -360,42 +360,12 @@ impl<'b> Bench<'b> {
         assert_eq!(self.store.select(Sql::plain(select), usize::MAX).await.unwrap().len(), 21);
     }
 
-    /// Compares queries without an index with SQL on a table that has a column for each field.
-    async fn scans_against_sql(&self) {
-        let create = "CREATE TABLE plain_table \
-            (id VARCHAR(20) PRIMARY KEY, city VARCHAR(20), zip BIGINT, note TEXT)";
-        let fill = "INSERT INTO plain_table SELECT `key`, \
-            JSON_EXTRACT(entity_state, '$.address.city'), \
-            JSON_EXTRACT(entity_state, '$.address.zip'), \
-            JSON_EXTRACT(entity_state, '$.note') FROM quokka_v1__large";
-        self.store.execute(vec![Sql::plain(create), Sql::plain(fill)]).await.unwrap();
-        for (query, select) in [
-            ("address.zip[gt]=45000&count", "SELECT COUNT(*) FROM plain_table WHERE zip > 45000"),
-            (
-                "by=address.city&sum=address.zip",
-                "SELECT city, SUM(zip) FROM plain_table GROUP BY city",
-            ),
-            ("order=-address.zip&limit=10", "SELECT * FROM plain_table ORDER BY zip DESC LIMIT 10"),
-        ] {
-            let measure = async |case: usize| {
-                let began = Instant::now();
-                match case {
-                    0 => drop(self.get(&format!("entities/large?{query}")).await),
-                    _ => drop(self.store.select(Sql::plain(select), usize::MAX).await.unwrap()),
-                }
-                began.elapsed().as_secs_f64() * 1e3
-            };
-            self.compare([query, "SQL on a plain table"], " ms", measure).await;
-        }
-    }
-
     async fn scans(&self) {
         let scan = async || {
             let began = Instant::now();
             assert!(self.get("entities/large?address.zip=-1").await.contains("\"scanned\""));
             began.elapsed()
         };
-        self.scans_against_sql().await;
         let measure = async |case: usize| {
             let is_done = Cell::new(case == 1);
             let scanning = async || {
@@ -426,9 +396,11 @@ impl<'b> Bench<'b> {
         };
         let changes = [Cell::new(0), Cell::new(0)];
         let add_index = async |case: usize| {
-            let field =
-                ["entity_version", "balance"][changes[case].replace(changes[case].get() + 1) % 2];
+            // A field without a column needs a rebuild.
+            let field = ["address.city", "address.street"]
+                [changes[case].replace(changes[case].get() + 1) % 2];
             let query = QUERY.replace("]]", &format!("], [{field:?}]]"));
+            let query = query.replace("columns: {", &format!("columns: {{ {field:?}: 'string',"));
             let file = self.directory.join(format!("entities/{}.js", names[case]));
             std::fs::write(file, COLLECTION.to_owned() + &query).unwrap();
             built(names[case], self.post("admin/handlers/reload")).await

@@ -132,7 +132,7 @@ stage_faults() {
   tests/system/faults/run --binary $binary ${TEST_LONG:+--long}
 }
 
-# A rolling upgrade from the oldest release that allows one, and the downgrade back to it.
+# A rolling upgrade from the oldest release that allows one, with a downgrade halfway.
 stage_upgrade() {
   local commit=998a0c61 old=${TEST_OLD_BINARY:-}
   if [ -z "$old" ]; then

@@ -257,7 +257,7 @@ impl Catalog {
     }
 
     /// Marks those of these generations that are being built as replaced.
-    pub(crate) async fn abandon(
+    pub(crate) async fn mark_replaced(
         &self,
         view: &EntityType,
         numbers: &[u32],

@@ -80,7 +80,7 @@ impl Views {
         let is_replaced =
             |it: &&Generation| it.status == GenerationStatus::Building && it.number <= next.number;
         let replaced = Vec::from_iter(known.iter().filter(is_replaced).map(|it| it.number));
-        catalog.abandon(view, &replaced).await?;
+        catalog.mark_replaced(view, &replaced).await?;
         tracing::info!(%view, generation = current.number, "a view was indexed in place");
         self.0.refresh_now.notify_one();
         Ok(true)

@@ -138,8 +138,7 @@ def rolling_upgrade_and_downgrade_fail_no_command(env, topology):
             keep_load()
     for node in nodes:
         expect("whether the format began early", FORMAT_RAISED in node.log(), False)
-    until("the table format is raised", lambda: any(FORMAT_RAISED in node.log() for node in nodes),
-          seconds=180)
+    until("the table format is raised", lambda: any(FORMAT_RAISED in node.log() for node in nodes))
     keep_load()
     stopping.set()
     for run in runs:
