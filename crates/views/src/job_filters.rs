@@ -42,8 +42,8 @@ impl Indexes for JobIndexes {
         let view = self.0.live().get(&view_of(code.entity_type().as_str())).cloned();
         let Some(view) = view.filter(|_| code.query().is_some()) else { return Ok(None) };
         // During a rebuild, the rows may give a field another type than the job does.
-        let (stored, declared) = (&view.definition, generated::for_filters(code)?);
-        if (&stored.columns, &stored.elements) != (&declared.columns, &declared.elements) {
+        let stored = &view.definition;
+        if !stored.has_same_columns(&generated::for_filters(code)?) {
             return Ok(None);
         }
         let schema = code.description().schemas.state.clone();

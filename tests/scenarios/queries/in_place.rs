@@ -65,6 +65,10 @@ async fn indexes_are_added_in_place_and_find_what_a_scan_found(database: Databas
     let found = node.pages("entities/item?code=c1&n=7&min=$now").await;
     assert_eq!(ids(&found), ["later"]);
     assert_eq!(select(&db, "SELECT code FROM quokka_documents_item WHERE n = 7").await, "c1");
+    let job = json!({"type": "item", "run": "patch", "request": {}, "where": {"n": 7}});
+    assert!(node.post("admin/jobs/touch", job).await.status < 300);
+    let job = node.until("admin/jobs/touch", |job| job["state"] == "finished").await;
+    assert!(job["accepted"] == 1 && job["examined"].as_u64() < Some(5), "{job}");
     node.erase("item/later").await;
     server.stop();
     let (is_intact, report) = code.on(&db).run(&["verify", "--views"]);

@@ -33,6 +33,13 @@ impl Definition {
         declared
     }
 
+    /// Whether queries see the same columns in both.
+    pub(crate) fn has_same_columns(&self, other: &Definition) -> bool {
+        let is_declared = |(name, _): &(&String, &Kind)| !is_spare(name);
+        self.columns.iter().filter(is_declared).eq(other.columns.iter().filter(is_declared))
+            && self.elements == other.elements
+    }
+
     /// The definition under which this table, with more indexes, serves the `wanted` one. Returns
     /// `None` if that needs other rows, or lacks one of the indexes.
     pub(crate) fn extended_to(&self, wanted: &Definition) -> Option<Definition> {

@@ -222,9 +222,9 @@ impl Views {
         generation: &Generation,
     ) -> Option<Arc<Definition>> {
         let module = self.0.modules.load().by_name.get(view).cloned()?;
-        let (own, stored) = (&module.definition, generation.definition.without_spare_columns());
+        let own = &module.definition;
         let is_same_index = module.is_generated() && module.version == generation.version;
-        let differs = own.columns != stored.columns || own.elements != stored.elements;
+        let differs = !own.has_same_columns(&generation.definition);
         (is_same_index && differs && self.0.parts.owners.has_no_earlier_version())
             .then(|| own.clone())
     }

@@ -25,6 +25,8 @@ use tokio::time::Instant;
 const SLICE: Duration = Duration::from_millis(500);
 /// The most documents in a window.
 const WINDOW_MAX: usize = 2000;
+/// At most this many documents without a command count as one item of a step.
+const SPACING_MAX: usize = 4;
 /// After this many milliseconds, another node may take over a slice.
 const CLAIM: i64 = 5000;
 /// The pause after an error grows by the first with each attempt, in milliseconds.
@@ -291,10 +293,10 @@ impl Tasks {
                 progress.is_complete = true;
                 return self.check_servers(options, *started_at, progress).await;
             };
-            let has_commands = candidates.iter().any(|it| it.1 != Some(Verdict::Excluded));
+            let commands = candidates.iter().filter(|it| it.1 != Some(Verdict::Excluded)).count();
             // A crash or an error would leave commands that the progress does not cover.
             progress.is_exact = false;
-            if has_commands && is_stored_as_exact {
+            if commands > 0 && is_stored_as_exact {
                 self.save_midway(job).await?;
                 is_stored_as_exact = false;
             }
@@ -315,7 +317,9 @@ impl Tasks {
             if let Some(candidates) = &mut progress.candidates {
                 candidates.ids.drain(..count);
             }
-            progress.window = throttle.next_size(size, count);
+            // The pace counts commands, because it is their statements that must not be too small.
+            let spacing = (count / commands.max(1)).min(SPACING_MAX);
+            progress.window = throttle.next_size(size / spacing, count / spacing) * spacing;
             throttle.pause().await;
             last_window = began.elapsed();
         }
