@@ -7,8 +7,7 @@ use crate::support::test_db::on_each_engine;
 use quokka_storage::log::archive::Archive;
 
 const ITEM: &str = "import { documents } from 'quokka:documents';
-    export const commands = documents();
-    export const query = {};";
+    export const commands = documents();";
 const NAMES: &str = "export default { from: ['item'], columns: { name: 'string' },
     map: ({ entity_id, state }) => ({ key: entity_id, set: { name: state.name } }) };";
 
@@ -26,6 +25,8 @@ on_each_engine!(rows_of_both_formats_are_read_alike, both_formats);
 async fn both_formats(db: TestDb) {
     let code = Code(tempfile::tempdir().unwrap());
     code.write("entities/item.js", ITEM);
+    code.on(&db).start().stop();
+    code.write("entities/item.js", &format!("{ITEM} export const query = {{}};"));
     code.write("views/names.js", NAMES);
     let (request, text) = (json!({"name": "Zoë"}), r#"{"name":"Zoë"}"#);
     let archive = Archive::new(open(&db).await, None, u64::MAX);

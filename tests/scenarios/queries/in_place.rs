@@ -22,7 +22,9 @@ fn indexed(indexes: &str) -> String {
 async fn add_indexes(node: &Api, code: &Code, indexes: &str, query: &str) -> Value {
     code.write("entities/item.js", &collection(&indexed(indexes)));
     has(&node.reload().await, 200, "");
-    let is_served = |page: &Value| page["entities"].is_array() && page["scanned"].is_null();
+    // An index leaves only the documents that do not fit to a scan.
+    let is_served =
+        |page: &Value| page["entities"].is_array() && page["scanned"].as_u64() < Some(3);
     node.until(&format!("entities/item?{query}"), is_served).await;
     node.caught_up().await;
     node.get("views").await.json()["views"][0]["generation"].clone()
@@ -36,15 +38,18 @@ async fn indexes_are_added_in_place_and_find_what_a_scan_found(database: Databas
     let server = code.on(&db).start();
     let node = Api::at(&server.base);
     node.ok("item/long/put", json!({"code": "x".repeat(300), "n": 2.5})).await;
-    node.ok("item/array/put", json!({"code": ["c1"], "n": "1"})).await;
+    node.ok("item/array/put", json!({"code": ["c1"], "n": 1})).await;
+    server.stop();
     code.write("entities/item.js", &collection(&indexed("")));
-    has(&node.reload().await, 200, "");
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
     let item = |n: usize| (format!("i{n}"), json!({"n": n % 3, "code": format!("c{}", n % 5)}));
     node.put_items((0..30).map(item)).await;
     node.ok("item/i1/delete", Value::Null).await;
     let results = async |node: &Api| {
         let mut all = Vec::new();
-        for query in ["code=c1&order=key", "code[gt]=c3&order=code", "order=-n", "n[gt]=1&order=n"]
+        for query in
+            ["code=c1&order=key", "code[gt]=c3&order=code,n", "order=-n", "n[gt]=1&order=n"]
         {
             all.push(node.pages(&format!("entities/item?{query}&limit=7&min=$now")).await);
         }
@@ -58,7 +63,7 @@ async fn indexes_are_added_in_place_and_find_what_a_scan_found(database: Databas
     let dumped = dump.query::<mysql_async::Row, _>("SELECT * FROM quokka_v1__item").await;
     assert_eq!(dumped.unwrap().len(), 32);
     dump.query_drop("COMMIT").await.unwrap();
-    assert_eq!(add_indexes(&node, &code, "['code', 'n'], ['n'], ['code']", "n=7").await, 1);
+    assert_eq!(add_indexes(&node, &code, "['code', 'n'], ['n'], ['code']", "code=none").await, 1);
     assert_eq!(results(&node).await, scanned);
 
     node.ok("item/later/put", json!({"n": 7, "code": "c1"})).await;
@@ -91,8 +96,8 @@ async fn a_table_that_cannot_be_altered_is_rebuilt(database: Database) {
     let (db, code) = (TestDb::Server(database), items(&indexed("")));
     let server = code.on(&db).start();
     let node = Api::at(&server.base);
-    node.put_items([("a".to_owned(), json!({"n": 1}))]).await;
+    node.put_items((0..5).map(|n| (format!("i{n}"), json!({"n": n})))).await;
     assert_eq!(add_indexes(&node, &code, "['n']", "n=1").await, 2);
-    assert_eq!(ids(&node.pages("entities/item?n=1").await), ["a"]);
+    assert_eq!(ids(&node.pages("entities/item?n=1").await), ["i1"]);
     until("the cause is logged", async || server.log().contains("cannot add an index")).await;
 }

@@ -17,9 +17,10 @@ use std::sync::Arc;
 /// The most rows of a page, and the size that it aims for.
 const PAGE_ROWS_MAX: usize = 4000;
 const PAGE_BYTES: usize = 4 << 20;
-/// For each page of an unordered source, the sink sorts all remaining entries. Beyond this many, it
-/// is likely to be cheaper to read the rest of the table.
+/// For each page of an unordered source, the sink sorts all remaining entries. With more entries or
+/// pages than these, it is likely to be cheaper to read the rest of the table.
 const SORTED_ROWS_MAX: usize = 40_000;
+const SORTED_PAGES_MAX: usize = 12;
 
 pub(super) struct Candidates<'s> {
     sink: &'s dyn Sink,
@@ -76,7 +77,7 @@ impl<'s> Candidates<'s> {
         if !self.has_more || self.query.limit == 0 {
             return Ok(None);
         }
-        if self.pages == 1 && self.is_too_large_to_sort().await? {
+        if self.is_too_large_to_sort().await? {
             self.leave_branches();
         }
         let page = self.read(fetch).await?;
@@ -120,7 +121,10 @@ impl<'s> Candidates<'s> {
         if !self.source.is_unordered || self.budget.limits_rows() {
             return Ok(false);
         }
-        self.source.exceeds(self.sink, SORTED_ROWS_MAX).await
+        match self.pages {
+            1 => self.source.exceeds(self.sink, SORTED_ROWS_MAX).await,
+            pages => Ok(pages == SORTED_PAGES_MAX),
+        }
     }
 
     /// An unordered source is read in the order of the keys, so its cursor stays valid.
