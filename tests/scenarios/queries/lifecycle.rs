@@ -1,5 +1,7 @@
 //! Filling, rebuilding and dropping the view of a type.
 
+mod in_place;
+
 use super::*;
 use crate::archive::{archive, with_archive};
 use crate::store::until;

@@ -9,7 +9,6 @@ mod csv_round_trip;
 mod filters;
 mod find;
 mod fresh;
-mod in_place;
 mod jobs;
 mod lifecycle;
 mod locks;

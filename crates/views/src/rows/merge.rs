@@ -42,11 +42,11 @@ pub struct Origin {
     /// it is deleted.
     pub sources: BTreeMap<String, (Version, i64)>,
     /// When the row was last set.
-    pub(super) set_at: i64,
+    pub(crate) set_at: i64,
     /// When it was last deleted.
-    pub(super) deleted_at: i64,
+    pub(crate) deleted_at: i64,
     /// When each column was last set.
-    pub(super) times: Vec<i64>,
+    pub(crate) times: Vec<i64>,
 }
 
 impl Origin {

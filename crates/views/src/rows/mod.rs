@@ -3,4 +3,3 @@
 pub mod change;
 pub(crate) mod journal;
 pub mod merge;
-pub(crate) mod origin_text;

@@ -37,7 +37,7 @@ use crate::definition::value::Value;
 use crate::definition::{ColumnSet, Definition, KEY};
 use crate::offload::offload;
 use crate::rows::merge::Document;
-use crate::rows::origin_text::OriginText;
+use crate::sink::origin_text::OriginText;
 use crate::sink::query::{
     Branch, Field, Filter, GroupQuery, Index, Ordering, PartialGroup, Query, Test,
 };

@@ -22,7 +22,7 @@ use super::{
 use crate::collection::documents::ScalarField;
 use crate::definition::Definition;
 use crate::rows::merge::Document;
-use crate::rows::origin_text::OriginText;
+use crate::sink::origin_text::OriginText;
 use crate::sink::query::{Field, GroupQuery, Query, Test};
 use async_trait::async_trait;
 use documents::Hit;

@@ -10,6 +10,7 @@ pub mod claim;
 mod contract;
 pub mod database;
 pub mod elasticsearch;
+mod origin_text;
 mod partial;
 pub mod query;
 pub mod redis;

@@ -27,7 +27,7 @@ use crate::collection::documents::ScalarField;
 use crate::definition::value::{Kind, Value};
 use crate::definition::{Definition, KEY};
 use crate::rows::merge::Document;
-use crate::rows::origin_text::OriginText;
+use crate::sink::origin_text::OriginText;
 use crate::sink::query::{GroupQuery, Query};
 use async_trait::async_trait;
 use quokka_core::{EntityType, Partition};

@@ -1,7 +1,7 @@
 //! A new index of fields that the schema bounds is added to the table, without a rebuild.
 
-use super::backups::begin_dump;
-use super::*;
+use crate::queries::backups::begin_dump;
+use crate::queries::*;
 use crate::store::until;
 use crate::support::server::Database;
 use mysql_async::prelude::Queryable;

@@ -9,10 +9,10 @@
 //!
 //! Each is read as exactly the origin that was written, so a second source can merge at any time.
 
-use super::merge::{Document, Origin};
 use crate::collection::documents::{COMMITTED_AT, VERSION, type_of};
 use crate::definition::Definition;
 use crate::definition::value::Value;
+use crate::rows::merge::{Document, Origin};
 use quokka_core::Version;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
