@@ -1,6 +1,7 @@
 //! Opening a store on a database server, and the effects of the server's settings.
 
 use super::until;
+use crate::support::quokka::Setup;
 use crate::support::server::{Database, Engine, PASSWORD};
 use mysql_async::prelude::Queryable;
 use quokka_core::{CommandId, EntityId, EntityType, Event, EventOutcome};
@@ -12,6 +13,7 @@ super::on_both_servers! { database:
     a_missing_database_is_created_if_permitted
     open_errors_never_show_the_password
     a_newer_schema_fails_to_open
+    another_server_is_seen_while_it_is_connected
     an_unrelated_table_with_the_same_name_is_an_error
     values_that_do_not_fit_fail_and_are_never_truncated
     a_missing_table_means_not_committed
@@ -68,6 +70,16 @@ async fn open_errors_never_show_the_password(database: Database) {
             assert!(!text.contains("S3cret") && !text.contains(PASSWORD), "{text}");
         }
     }
+}
+
+async fn another_server_is_seen_while_it_is_connected(database: Database) {
+    let (own, _other_user) = (store(database.url()).await, database.admin().await);
+    let is_alone = async || !own.has_other_clients().await.unwrap();
+    until("it is alone", is_alone).await;
+    let other = Setup::on(database.url()).start();
+    until("the other is seen", async || !is_alone().await).await;
+    other.stop();
+    until("it is alone again", is_alone).await;
 }
 
 async fn a_newer_schema_fails_to_open(database: Database) {

@@ -279,8 +279,13 @@ async fn run(config: Config, startup: Startup) -> Result<(), ServeError> {
         is_compiled,
     };
     let serving = Arc::new(Serving::new(parts, pointer, digest));
-    let table_format =
-        TableFormat { archive: archive.clone(), cluster: cluster.clone(), views: views.clone() };
+    let table_format = TableFormat {
+        archive: archive.clone(),
+        store: store.clone(),
+        cluster: cluster.clone(),
+        is_standalone: config.cluster.topology == Topology::Single,
+        views: views.clone(),
+    };
     // These stop before the accepted commands are drained.
     let mut components = vec![
         Component::Upkeep.spawn(tasks.clone(), Tasks::keep_gauges),

@@ -285,6 +285,12 @@ pub trait Store: EventStore + LeaseStore + SqlStore {
         Findings::default()
     }
 
+    /// Whether another program is known to be connected to the database, as the same user. SQLite,
+    /// Vitess and proxies that give connections their own ids do not tell.
+    async fn has_other_clients(&self) -> Result<bool, StoreError> {
+        Ok(false)
+    }
+
     /// The number of connections in use, and their limit.
     fn connections(&self) -> (usize, usize) {
         (0, 0)

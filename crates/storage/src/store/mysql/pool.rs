@@ -15,6 +15,7 @@ mod congestion;
 mod durability;
 mod failure;
 mod incarnation;
+mod other_clients;
 mod output;
 mod reads;
 mod snapshot;
@@ -143,6 +144,7 @@ struct Inner {
     alter_permits: Semaphore,
     snapshot_permits: snapshot::SnapshotPermits,
     idle: Mutex<Vec<Idle>>,
+    own_sessions: other_clients::OwnSessions,
     /// Incremented when all connections become stale. Those of an earlier generation are not
     /// reused.
     generation: AtomicU64,
@@ -202,6 +204,7 @@ impl Inner {
             alter_permits: Semaphore::new(size.div_ceil(4).max(1)),
             snapshot_permits: snapshot::SnapshotPermits::new(),
             idle: Mutex::default(),
+            own_sessions: Default::default(),
             generation: AtomicU64::new(0),
             losses: AtomicU64::new(0),
             statement_timeout,
@@ -587,6 +590,7 @@ impl Pool {
             let connecting = async {
                 let mut conn = address.connect().await?;
                 is_open = true;
+                self.0.own_sessions.add(conn.id());
                 let dialect = match Dialect::of(&mut conn).await? {
                     Ok(dialect) => dialect,
                     Err(reason) => return Ok(Err(reason)),

@@ -645,6 +645,10 @@ impl Store for MysqlStore {
         findings(&self.pool).await
     }
 
+    async fn has_other_clients(&self) -> Result<bool, StoreError> {
+        self.pool.has_other_clients().await.map_err(read_error)
+    }
+
     fn connections(&self) -> (usize, usize) {
         self.pool.connections()
     }
