@@ -9,7 +9,6 @@ use super::change::Change;
 use crate::definition::value::Value;
 use crate::definition::{Definition, search};
 use quokka_core::Version;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The approximate size of a source in bytes, excluding its name.
@@ -36,7 +35,7 @@ pub struct Sourced {
 }
 
 /// The sources and change times of a row. Times are as in [`Sourced`]; 0 means never.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Origin {
     /// For each entity, the last applied version and the time of its last change, which is 0 once
     /// it is deleted.

@@ -15,6 +15,7 @@ use crate::definition::value::Value;
 use crate::rows::merge::{Document, Origin};
 use quokka_core::Version;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Encodes and decodes the origins of one generation.
@@ -42,6 +43,29 @@ struct OneSource(
     #[serde(default, skip_serializing_if = "Vec::is_empty")] Vec<Option<i64>>,
 );
 
+/// An origin with any sources. [`Origin`] has no text of its own, so that no sink can bypass
+/// [`OriginText`].
+#[derive(Serialize, Deserialize)]
+struct AnySources<'o> {
+    sources: Cow<'o, BTreeMap<String, (Version, i64)>>,
+    set_at: i64,
+    deleted_at: i64,
+    times: Cow<'o, [i64]>,
+}
+
+impl<'o> From<&'o Origin> for AnySources<'o> {
+    fn from(Origin { sources, set_at, deleted_at, times }: &'o Origin) -> AnySources<'o> {
+        let (sources, times) = (Cow::Borrowed(sources), Cow::Borrowed(times.as_slice()));
+        AnySources { sources, set_at: *set_at, deleted_at: *deleted_at, times }
+    }
+}
+
+impl From<AnySources<'_>> for Origin {
+    fn from(AnySources { sources, set_at, deleted_at, times }: AnySources<'_>) -> Origin {
+        Origin { sources: sources.into_owned(), set_at, deleted_at, times: times.into_owned() }
+    }
+}
+
 impl OriginText {
     pub(crate) fn new(view: &str, definition: &Definition) -> OriginText {
         let document = type_of(view).and_then(|entity_type| {
@@ -60,7 +84,7 @@ impl OriginText {
         let only = origin.sources.first_key_value().filter(|_| origin.sources.len() == 1);
         // Serializing strings and integers cannot fail.
         let Some((source, &(version, time))) = only.filter(|_| !self.is_long) else {
-            return serde_json::to_string(origin).unwrap_or_default();
+            return serde_json::to_string(&AnySources::from(origin)).unwrap_or_default();
         };
         let is_whole = (origin.set_at, origin.deleted_at) == (time, 0)
             && origin.times.iter().all(|set_at| *set_at == time);
@@ -82,7 +106,7 @@ impl OriginText {
         let OneSource(source, version, time, ages) = match text.as_bytes().first() {
             None => self.implied(key, values)?,
             Some(b'[') => serde_json::from_str(text).ok()?,
-            Some(_) => return serde_json::from_str(text).ok(),
+            Some(_) => return serde_json::from_str::<AnySources<'_>>(text).ok().map(Origin::from),
         };
         let sources = BTreeMap::from([(source, (version, time))]);
         if ages.is_empty() {

@@ -98,9 +98,9 @@ impl SourceIndex for RedisSink {
             {
                 // The row may have expired meanwhile.
                 let Some(origin) = origin else { continue };
-                let origin = serde_json::from_str(&origin)
-                    .map_err(|_| SinkError::new(format!("a hash {start}* cannot be read")))?;
                 let key = &name[start.len()..];
+                let unreadable = || SinkError::new(format!("a hash {start}* cannot be read"));
+                let origin = self.origins.decode(&origin, key, &[]).ok_or_else(unreadable)?;
                 entries.extend(Contribution::all(key, &origin));
                 keys.push(key.to_owned());
             }
