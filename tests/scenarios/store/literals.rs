@@ -4,6 +4,7 @@ use crate::support::server::Database;
 use mysql_async::prelude::Queryable;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
+use quokka_core::event::SAME_AS_STATE;
 use quokka_core::{EntityType, Event, Json, Partition};
 use quokka_platform::task;
 use quokka_storage::store::Timing;
@@ -23,6 +24,11 @@ fn text() -> impl Strategy<Value = String> {
     prop_oneof![any::<String>(), prop::collection::vec(nasty, 0..40).prop_map(String::from_iter)]
 }
 
+/// One string that is not JSON has a meaning in this column.
+fn request() -> impl Strategy<Value = String> {
+    text().prop_filter("it refers to the state", |text| text != SAME_AS_STATE)
+}
+
 async fn arbitrary_strings_are_read_back(database: Database) {
     let store = store(database.url()).await;
     let runtime = tokio::runtime::Handle::current();
@@ -32,7 +38,7 @@ async fn arbitrary_strings_are_read_back(database: Database) {
         let mut runner =
             TestRunner::new(Config { cases: 20, failure_persistence: None, ..Config::default() });
         runner.run(
-            &prop::collection::vec((text(), text(), prop::option::of(text())), 1..60),
+            &prop::collection::vec((request(), text(), prop::option::of(text())), 1..60),
             |texts| {
                 let events: Vec<Event> = (head.get() + 1..)
                     .zip(texts)
