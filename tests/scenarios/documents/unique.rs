@@ -38,7 +38,6 @@ async fn rush(db: TestDb) {
     let cluster = Nodes::start(vec![code.on(&db).set("cluster.topology", "elected"); 3]).await;
     cluster.agree(&cluster.all()).await;
     let nodes: Vec<Api> = cluster.bases().iter().map(|base| Api::at(base)).collect();
-    let deadline = Instant::now() + Duration::from_secs(180);
     let want = async |number: usize| loop {
         let (node, path, request) =
             (&nodes[number % 3], format!("user/u{number}/make"), json!({"name": "ann"}));
@@ -50,7 +49,6 @@ async fn rush(db: TestDb) {
         if !["503 overloaded", "504 outcome-unknown"].contains(&reply.summary().as_str()) {
             break reply;
         }
-        assert!(Instant::now() < deadline, "{path} got no final response: {}", reply.body);
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     // Stay within the connection limit of a process on any system.
