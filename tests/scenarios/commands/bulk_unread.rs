@@ -30,7 +30,7 @@ const HANG: Duration = Duration::from_secs(300);
 const PYTHON: &str = r#"
 import http.client, sys
 body, headers = open(sys.argv[2], "rb").read(), {"Content-Type": "application/x-ndjson"}
-connection = http.client.HTTPConnection(sys.argv[1])
+connection = http.client.HTTPConnection(sys.argv[1], timeout=300)
 if sys.argv[3:] == ["chunked"]:
     headers["Transfer-Encoding"] = "chunked"
     parts = (body[at:at + 65536] for at in range(0, len(body), 65536))
@@ -53,28 +53,10 @@ fn deposits(numbers: std::ops::Range<usize>) -> String {
         .collect()
 }
 
-/// The lines of the metric that counts completed commands.
-async fn completed(server: &Server) -> Vec<String> {
-    let metrics = get(&client(), &server.base, "/metrics").await.unwrap().body;
-    let lines = metrics.lines().filter(|line| line.starts_with("quokka_commands_total"));
-    let mut lines = Vec::from_iter(lines.map(str::to_owned));
-    lines.sort();
-    lines
-}
-
-/// Runs a client to completion and returns the response body. It hangs if no command completes.
-async fn run(server: &Server, mut command: Command) -> String {
+/// Runs a client to completion and returns the response body.
+async fn run(mut command: Command) -> String {
     let output = task::run_blocking(move || command.stderr(Stdio::inherit()).output().unwrap());
-    let mut output = std::pin::pin!(output);
-    let mut before = completed(server).await;
-    let output = loop {
-        if let Ok(output) = tokio::time::timeout(HANG, &mut output).await {
-            break output.unwrap();
-        }
-        let now = completed(server).await;
-        assert_ne!(now, before, "the client hangs");
-        before = now;
-    };
+    let output = tokio::time::timeout(HANG, output).await.expect("the client hangs").unwrap();
     assert!(output.status.success(), "{}", output.status);
     String::from_utf8(output.stdout).unwrap()
 }
@@ -96,6 +78,8 @@ fn curl(server: &Server, body: &std::path::Path) -> Command {
     command.args([
         "-sS",
         "--fail-with-body",
+        "-m",
+        "300",
         "-H",
         "Content-Type: application/x-ndjson",
         "--data-binary",
@@ -150,7 +134,7 @@ async fn bounded_clients_that_write_everything_before_reading_get_every_result()
     for (round, client) in [python, curl].into_iter().enumerate() {
         let first = round * many();
         std::fs::write(&body, deposits(first..first + many())).unwrap();
-        let responses = parse(&run(&server, client(&server, &body)).await);
+        let responses = parse(&run(client(&server, &body)).await);
         assert_eq!(responses.len(), many());
         check(&responses, first);
         let memory = server.memory();
@@ -167,7 +151,7 @@ async fn reports_where_it_stops(server: Server, python: fn(&Server, &std::path::
     // Pad the lines, so that the rest of them does not fit into the socket buffers.
     std::fs::write(&body, deposits(0..60_000).replace('{', &format!("{{{}", " ".repeat(500))))
         .unwrap();
-    let responses = parse(&run(&server, python(&server, &body)).await);
+    let responses = parse(&run(python(&server, &body)).await);
     let (last, responses) = responses.split_last().unwrap();
     let done = responses.len();
     assert!(done < 60_000);
@@ -182,7 +166,7 @@ async fn reports_where_it_stops(server: Server, python: fn(&Server, &std::path::
     // The buffer was released, so the next request can use it.
     let more = done + 2000;
     std::fs::write(&body, deposits(done..more)).unwrap();
-    let responses = parse(&run(&server, python(&server, &body)).await);
+    let responses = parse(&run(python(&server, &body)).await);
     check(&responses, done);
     assert_eq!((responses.len(), versions(&server).await), (2000, more));
 }
