@@ -96,11 +96,9 @@ impl Api {
 
     /// Sends commands in one bulk request, so that they share batches.
     pub async fn stream(&self, lines: impl Iterator<Item = Value>) -> Vec<Value> {
-        // A bulk request has no deadline, and takes the capacity that is left.
         let request = self
             .0
             .post(format!("{}/v1/commands", self.1))
-            .timeout(Duration::from_secs(180))
             .header("content-type", "application/x-ndjson");
         let reply = send(request.body(lines.map(|line| format!("{line}\n")).collect::<String>()))
             .await

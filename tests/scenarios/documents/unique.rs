@@ -45,11 +45,10 @@ async fn rush(db: TestDb) {
             0 => node.bundle(&[line(&path, "c", request)]).await,
             _ => node.command(&path, "c", request).await,
         };
-        // On a slow machine, so many callers overload a node, and an owner may be presumed dead.
-        if !["503 overloaded", "504 outcome-unknown"].contains(&reply.summary().as_str()) {
+        // On a slow machine, an owner may be presumed dead.
+        if !reply.body.contains("outcome-unknown") {
             break reply;
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
     };
     // Stay within the connection limit of a process on any system.
     let replies: Vec<Reply> = stream::iter(0..1000).map(want).buffered(300).collect().await;
