@@ -151,8 +151,8 @@ pub trait Handlers: Any + Send + Sync {
         false
     }
 
-    /// How long a command has recently taken, without its wait for a process. Zero if that is
-    /// unknown.
+    /// How long a command has recently taken, without the round trip to its process or thread. Zero
+    /// if that is unknown.
     fn time_per_command(&self) -> Duration {
         Duration::ZERO
     }

@@ -1,4 +1,8 @@
 //! The time that the commands of one entity type have recently taken in their handlers.
+//!
+//! It decides how many commands a call gets, so it must exclude what a call costs regardless of its
+//! size, such as waking a thread or a process. On a busy machine that takes longer than many
+//! commands, and calls would shrink to one command just when large ones are needed.
 
 use parking_lot::Mutex;
 use quokka_core::{Failure, Outcome};
@@ -18,8 +22,8 @@ struct Sums {
 }
 
 impl Cost {
-    /// Records a call, without its wait for a process. One in which a handler failed is ignored:
-    /// that may have hung, which says nothing about the other commands.
+    /// Records the time of the handlers in a call. One in which a handler failed is ignored: that
+    /// may have hung, which says nothing about the other commands.
     pub(crate) fn note(&self, took: Duration, outcomes: &[Outcome]) {
         let has_failed = |it: &Outcome| matches!(it, Outcome::Failed(Failure::HandlerFailed(_)));
         if outcomes.iter().any(has_failed) {

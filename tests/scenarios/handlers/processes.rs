@@ -125,6 +125,22 @@ async fn a_batch_outlives_a_process_that_is_stopped() {
     signal_in_a_long_batch(&generous(ADD).await, Signal::STOP).await;
 }
 
+/// If it did, batches would shrink to one command on a busy machine.
+#[tokio::test]
+async fn the_wait_for_a_process_does_not_count_as_the_cost_of_its_commands() {
+    let pause = Duration::from_millis(500);
+    let module = generous(ADD).await;
+    let pids = processes(&module.directory);
+    signal(&pids, Signal::STOP);
+    let resume = async {
+        tokio::time::sleep(pause).await;
+        signal(&pids, Signal::CONT);
+    };
+    tokio::join!(module.run(&[("add", "1")]), resume);
+    let cpu_time = module.handlers.time_per_command();
+    assert!(!cpu_time.is_zero() && cpu_time < pause / 2, "{cpu_time:?}");
+}
+
 #[tokio::test]
 async fn a_command_that_crashes_its_process_is_identified() {
     // A handler cannot crash its process, so simulate that with a command that loops until the test

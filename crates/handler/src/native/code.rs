@@ -283,12 +283,14 @@ impl Handlers for NativeHandlers {
 
     async fn run(&self, work: Work) -> Result<Ran, HandlersUnavailable> {
         let code = self.code.clone();
-        let began = Instant::now();
         let running = task::run_blocking(move || {
-            cpu::scope(|| Ran::whole(work, &mut Session { code: &code, transaction: None }))
+            let began = Instant::now();
+            let mut session = Session { code: &code, transaction: None };
+            let ran = cpu::scope(|| Ran::whole(work, &mut session));
+            (ran, began.elapsed())
         });
-        let ran = running.await.map_err(|error| HandlersUnavailable(error.to_string()))?;
-        self.cost.note(began.elapsed(), &ran.outcomes);
+        let (ran, took) = running.await.map_err(|error| HandlersUnavailable(error.to_string()))?;
+        self.cost.note(took, &ran.outcomes);
         Ok(ran)
     }
 }
