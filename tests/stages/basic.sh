@@ -44,7 +44,7 @@ finish_basic_suite() {
 == the basic suite passed in $SECONDS s
 It ran $unit unit tests and simulations, $on_sqlite scenarios on SQLite, and $on_mariadb on MariaDB.
 tests/run --all adds the lints, the checks of the repository, the doctests, the other
-scenarios (MySQL, Vitess, etcd, Redis, search, S3), the examples, the manual, the console, the
+scenarios (MySQL, etcd, Redis, search, S3), the examples, the manual, the console, the
 clients, and the fault and torture tests. It installs those servers and a browser.
 $((unit + scenarios)) passed, 0 failed, $skipped skipped
 END

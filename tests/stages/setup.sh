@@ -22,6 +22,15 @@ enable_etcd() {
   fi
 }
 
+install_vitess() {
+  if [ -z "${TEST_MYSQL_URL:-}" ] && tests/tools/vitess can-install; then
+    tests/tools/vitess install || fail "Vitess cannot be built"
+    has_vitess=1
+  else
+    echo "skipped: the tests on Vitess, which needs a current Go and the tests' own MySQL"
+  fi
+}
+
 install_servers() {
   printf '\n== servers (at %d s)\n' "$SECONDS"
   enable_etcd
@@ -45,12 +54,7 @@ install_servers() {
   if [ -z "${TEST_MYSQL_URL:-}" ]; then
     tests/tools/mysql9 install || fail "MySQL 9 cannot be installed; set TEST_MYSQL_URL"
   fi
-  if [ -z "${TEST_MYSQL_URL:-}" ] && tests/tools/vitess can-install; then
-    tests/tools/vitess install || fail "Vitess cannot be built"
-    has_vitess=1
-  else
-    echo "skipped: the tests on Vitess, which needs a current Go and the tests' own MySQL"
-  fi
+  [ -z "${TEST_LONG:-}$(selected vitess)" ] || install_vitess
   # From here on, a test fails if it does not find its server. Servers that the user named are
   # never stopped or reconfigured, so the tests that would do so skip themselves.
   [ -n "${TEST_MARIADB_URL:-}${TEST_MYSQL_URL:-}" ] || export TEST_REQUIRE_SERVERS=1
