@@ -25,6 +25,14 @@ pub struct Usage {
 /// The usage by type and command.
 pub(crate) type Totals = BTreeMap<Key, Usage>;
 
+/// What a handler process has used since its last report.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// Includes the time that belongs to no handler, such as that of migrations.
+    pub(crate) whole: Duration,
+    pub(crate) by_command: Totals,
+}
+
 static TOTALS: Mutex<Totals> = Mutex::new(Totals::new());
 
 /// The command that a thread is running, the clock when it began, and its runs since.

@@ -4,6 +4,7 @@ use quokka_core::{
 };
 use serde::Deserialize;
 use serde_json::json;
+use std::time::{Duration, Instant};
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Account {
@@ -79,7 +80,39 @@ fn account() -> Entity {
 }
 
 async fn run(entity: Entity, state: Option<&str>, commands: &[(&str, &str)]) -> Vec<String> {
-    let handlers = entity.build(RandomKey::of(&LogIdentity::new([7; 32]))).unwrap();
+    run_on(&*build(entity), state, commands).await
+}
+
+fn build(entity: Entity) -> Arc<dyn Handlers> {
+    entity.build(RandomKey::of(&LogIdentity::new([7; 32]))).unwrap()
+}
+
+/// If it did, batches would shrink to one command on a busy machine.
+#[test]
+fn the_wait_for_a_thread_does_not_count_as_the_cost_of_its_commands() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.max_blocking_threads(1).enable_time().build().unwrap();
+    let handlers = build(account());
+    let pause = Duration::from_millis(50);
+    let began = Instant::now();
+    runtime.block_on(async {
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let occupant = quokka_platform::task::run_blocking(move || released.recv());
+        let resume = async {
+            tokio::time::sleep(pause).await;
+            drop(release);
+        };
+        let _ = tokio::join!(run_on(&*handlers, None, &[("open", "1")]), resume, occupant);
+    });
+    let cost = handlers.time_per_command();
+    assert!(!cost.is_zero() && cost + pause <= began.elapsed(), "{cost:?}");
+}
+
+async fn run_on(
+    handlers: &dyn Handlers,
+    state: Option<&str>,
+    commands: &[(&str, &str)],
+) -> Vec<String> {
     let json = |text: &str| Json::canonical(text.as_bytes()).unwrap();
     let tasks = commands.iter().enumerate().map(|(number, (command, request))| Invocation {
         taken: Vec::new(),

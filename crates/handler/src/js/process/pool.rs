@@ -76,8 +76,8 @@ pub(crate) struct Worker {
     buffer: Vec<u8>,
     stall_limit: Duration,
     held: Held,
-    /// The CPU time of its handlers in the latest exchange.
-    handler_time: Duration,
+    /// The CPU time that it has used in the latest exchange.
+    cpu_time: Duration,
 }
 
 /// How an exchange with a process ended.
@@ -150,7 +150,7 @@ impl Worker {
             buffer: Vec::new(),
             stall_limit: start.stall_limit,
             held: Held::default(),
-            handler_time: Duration::ZERO,
+            cpu_time: Duration::ZERO,
         };
         let (mut steps, mut reports, mut file) = (Vec::new(), Vec::new(), None);
         let ended = worker.exchange(&start.load, &mut steps, start.steps).await;
@@ -200,7 +200,7 @@ impl Worker {
         for part in message.chunks(1 << 20) {
             within(self.stall_limit, self.input.write_all(part)).await?;
         }
-        self.handler_time = Duration::ZERO;
+        self.cpu_time = Duration::ZERO;
         let mut empty_beats = 0;
         loop {
             let mut header = [0; HEADER];
@@ -217,9 +217,9 @@ impl Worker {
                 items.push(item);
                 rest = after;
             }
-            let totals = postcard::from_bytes::<cpu::Totals>(rest).unwrap_or_default();
-            self.handler_time += totals.values().map(|usage| usage.time).sum::<Duration>();
-            cpu::add(totals);
+            let report = postcard::from_bytes::<cpu::Report>(rest).unwrap_or_default();
+            self.cpu_time += report.whole;
+            cpu::add(report.by_command);
             if items.len() > items_max || end == End::Done && items.len() < items_max {
                 return Err("the process sent an unexpected number of results".into());
             }
@@ -423,7 +423,7 @@ impl Pool {
             self.replace(slot);
             return Ok(None);
         };
-        self.cost_of(module).note(worker.handler_time, &outcomes);
+        self.cost_of(module).note(worker.cpu_time, &outcomes);
         self.idle().push(worker);
         if outcomes.iter().any(|outcome| matches!(outcome, Outcome::NoRoom)) {
             return Ok(None);
@@ -473,7 +473,7 @@ impl Pool {
             match worker.exchange(&message, &mut outcomes, total).await {
                 Ended::Reported(End::Done) => {
                     self.shared_calls.note(module, &work, sent.elapsed());
-                    self.cost_of(module).note(worker.handler_time, &outcomes[before..]);
+                    self.cost_of(module).note(worker.cpu_time, &outcomes[before..]);
                     self.slots.note(module, &work, first, &outcomes);
                     let texts = follow(&work, &mut states, &outcomes[work.done - first..])?;
                     for Named { entity, after, .. } in names {

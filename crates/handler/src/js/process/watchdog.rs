@@ -54,7 +54,12 @@ impl Shared {
             limit_ns: AtomicU64::new(u64::MAX),
             is_watcher_asleep: AtomicBool::new(false),
             watcher: std::thread::current(),
-            output: Mutex::new(Output { frame: vec![0; HEADER], items: 0, pipe }),
+            output: Mutex::new(Output {
+                frame: vec![0; HEADER],
+                items: 0,
+                reported_cpu_time: Duration::ZERO,
+                pipe,
+            }),
         }
     }
 
@@ -126,6 +131,8 @@ impl Shared {
 pub(crate) struct Output {
     frame: Vec<u8>,
     items: u32,
+    /// The CPU time of this process at the last flush.
+    reported_cpu_time: Duration,
     pipe: File,
 }
 
@@ -140,7 +147,11 @@ impl Output {
 
     /// Sends all items to the server. Exits the process if the server has closed the pipe.
     pub(crate) fn flush(&mut self, end: End) {
-        self.frame.extend(postcard::to_extend(&cpu::take_totals(), Vec::new()).unwrap_or_default());
+        let now = cpu_time();
+        let whole = now.saturating_sub(self.reported_cpu_time);
+        self.reported_cpu_time = now;
+        let report = cpu::Report { whole, by_command: cpu::take_totals() };
+        self.frame.extend(postcard::to_extend(&report, Vec::new()).unwrap_or_default());
         let header = end.header(self.items, self.frame.len() - 4);
         self.frame[..HEADER].copy_from_slice(&header);
         if self.pipe.write_all(&self.frame).is_err() {
