@@ -76,18 +76,22 @@ impl Stopwatch {
 
 impl Sequence {
     /// Runs the transactions until time or room is used up, and passes each result to `finish`.
+    /// Its time excludes the waits for entities: they are long on a busy server, where groups of
+    /// transactions would otherwise shrink just when large ones are needed.
     pub(crate) fn run(
         self,
         host: &Rc<dyn Host>,
+        stopwatch: &Stopwatch,
         mut finish: impl FnMut(Finished, Duration),
     ) -> Result<(), Halt> {
         let (mut world, began) = (World::new(self.setup), Instant::now());
-        let mut before = Duration::ZERO;
+        let mut before = stopwatch.elapsed();
         for root in self.roots {
             let finished = Transaction::run(&mut world, root, host).ok_or(Halt::Aborted)?;
-            let elapsed = began.elapsed();
-            finish(finished, elapsed - std::mem::replace(&mut before, elapsed));
-            if world.bytes() >= self.bytes_max || elapsed >= TIME_SLICE {
+            let elapsed = stopwatch.elapsed();
+            finish(finished, elapsed.saturating_sub(before));
+            before = elapsed;
+            if world.bytes() >= self.bytes_max || began.elapsed() >= TIME_SLICE {
                 break;
             }
         }

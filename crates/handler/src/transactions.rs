@@ -102,7 +102,8 @@ struct InServer {
 impl InServer {
     fn run_all(self, sequence: Sequence) -> Result<Transacted, HandlersUnavailable> {
         let (host, mut finished) = (Rc::new(self), Vec::new());
-        let ended = sequence.run(&(host.clone() as _), |one, time| finished.push((one, time)));
+        let ended = sequence
+            .run(&(host.clone() as _), &host.stopwatch, |one, time| finished.push((one, time)));
         host.error.take().map_or(Ok(Transacted { finished, stuck: ended.is_err().into() }), Err)
     }
 

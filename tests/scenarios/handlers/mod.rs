@@ -1,6 +1,7 @@
 //! Handlers in JavaScript, in real handler processes.
 
 mod built_in;
+mod costs;
 mod documents;
 mod embedded;
 mod integers;

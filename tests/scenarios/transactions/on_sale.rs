@@ -2,7 +2,7 @@
 //! reserves a seat and places an order.
 
 use crate::support::load::history;
-use crate::support::quokka::{Reply, Setup, client, get, patient_client, post, send};
+use crate::support::quokka::{Reply, Setup, client, get, post, send};
 use crate::support::test_db::{TestDb, on_each_engine, on_sqlite};
 use quokka_platform::task;
 use serde_json::{Value, json};
@@ -62,14 +62,12 @@ async fn buy(client: &reqwest::Client, base: &str, buyer: usize) -> bool {
 }
 
 async fn sale(db: TestDb) {
-    // All buyers fit in the queue, however slow the machine is. Overload has tests of its own.
     let setup = db
         .setup()
-        .set("commands.timeout", "90s")
         .entities(&Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/tickets/entities"));
     let mut server = setup.start();
     let setup = Setup { listen: format!("127.0.0.1:{}", server.port()), ..setup };
-    let (client, base) = (patient_client(), server.base.clone());
+    let (client, base) = (client(), server.base.clone());
     let announced = json!({ "title": "Jazz", "categories": [{ "name": "stalls", "price": 1250, "seats": SEATS }] });
     let announced = client
         .post(format!("{base}/v1/entities/event/jazz/announce"))

@@ -162,6 +162,11 @@ impl Place {
         }
     }
 
+    /// Whether its sender waits for this command alone, so that later ones may overtake it.
+    pub(crate) fn is_sheddable(&self) -> bool {
+        self.is_sheddable
+    }
+
     /// Returns whether the command must be refused instead of run, because it has waited for long
     /// in an overloaded line. This shortens a queue that was admitted as a burst.
     pub(crate) fn shed_if_late(&self, now: Instant) -> bool {

@@ -166,6 +166,18 @@ impl Bundle {
         self.deadline = postponed.min(self.turn_deadline.at());
     }
 
+    /// Whether later bundles should go first, because its deadline would cut short an attempt that
+    /// takes this long. One that has half of its time left keeps its turn.
+    pub(super) fn is_short_of(&self, attempt: Duration, now: Instant) -> bool {
+        self.place.as_ref().is_some_and(Place::is_sheddable)
+            && now + attempt.min(self.time_limit() / 2) > self.deadline
+    }
+
+    /// The time from its arrival to its deadline.
+    pub(super) fn time_limit(&self) -> Duration {
+        self.deadline - self.began
+    }
+
     /// Returns whether its only command is the root of a transaction.
     pub(super) fn is_transaction(&self) -> bool {
         self.is_transaction

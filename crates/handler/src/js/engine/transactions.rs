@@ -39,7 +39,7 @@ impl Engine {
         });
         let mut left = sequence.roots.len();
         // The host records why it aborts.
-        let _ = sequence.run(&(host.clone() as _), |finished, time| {
+        let _ = sequence.run(&(host.clone() as _), &host.stopwatch, |finished, time| {
             self.shared.send(&SequenceItem::Finished(finished, time), None);
             left -= 1;
         });

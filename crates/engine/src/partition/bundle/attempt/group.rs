@@ -40,8 +40,6 @@ const HELD_ALONE_MAX: Duration = Duration::from_secs(1);
 /// How long a group, or a lone bundle, waits for its remaining turns while it holds the others.
 const GROUP_WAIT_MAX: Duration = Duration::from_secs(1);
 const ALONE_WAIT_MAX: Duration = Duration::from_millis(300);
-/// The minimum time that a group gets to send its append, even if a bundle's deadline is sooner.
-const ATTEMPT_MIN: Duration = Duration::from_millis(500);
 /// How long a read must have taken, or half of a short timeout, to count as a database failure.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(1);
 /// The maximum total size of the states that a group reads before it runs.
@@ -129,7 +127,11 @@ impl Group {
     pub(crate) fn limit(&self) -> Instant {
         let first =
             self.bundles.iter().map(|bundle| bundle.deadline).min().unwrap_or_else(Instant::now);
-        if self.is_alone() { first } else { first.max(Instant::now() + ATTEMPT_MIN) }
+        if self.is_alone() {
+            return first;
+        }
+        let needed = self.context.queue.attempt_time(self.bundles[FIRST].time_limit());
+        first.max(Instant::now() + needed)
     }
 
     /// Attempts to run and commit the bundles, and responds to those that get a result. A deadline
@@ -151,8 +153,15 @@ impl Group {
         // Unique values are looked up in the database, which lacks the uncommitted states.
         let may_run_ahead = self.next.is_some() && self.snapshot.unique_indexes().next().is_none();
         self.ahead = self.context.latest_ahead.get().filter(|_| may_run_ahead);
-        let Ok(prepared) = timeout_at(self.limit(), self.prepare(left_out)).await else {
-            return Ok(AttemptResult::HeldUp);
+        let is_from_queue = self.next.is_some();
+        let began = Instant::now();
+        let prepared = timeout_at(self.limit(), self.prepare(left_out)).await;
+        // An unresponsive database says nothing about the time that an attempt needs.
+        if is_from_queue && !matches!(prepared, Ok(Err(_))) {
+            self.context.queue.note_preparation(began.elapsed());
+        }
+        let Ok(prepared) = prepared else {
+            return Ok(self.cut_short(began.elapsed()));
         };
         match prepared? {
             Prepared::Ended(tried) => Ok(tried),
@@ -164,6 +173,16 @@ impl Group {
                 }
                 Ok(self.append(*run, heads, turns).await?)
             }
+        }
+    }
+
+    /// The result of an attempt that a deadline has ended. If it had little time, no bundle need be
+    /// at fault, and running all alone would lose the batching when it is needed most.
+    fn cut_short(&self, took: Duration) -> AttemptResult {
+        if self.is_alone() || took >= self.bundles[FIRST].time_limit() / 2 {
+            AttemptResult::HeldUp
+        } else {
+            AttemptResult::TooMany
         }
     }
 
