@@ -94,6 +94,20 @@ impl Schema {
         self.text.clone()
     }
 
+    /// Whether it may validate small documents without a time limit, and leaves their numbers as
+    /// they are. A field that is named like a costly keyword only makes the result false.
+    pub(crate) fn is_simple(&self) -> bool {
+        let text = self.text.as_str();
+        text.len() <= SIMPLE_BYTES_MAX
+            && self.integers.is_none()
+            && !COSTLY.iter().any(|keyword| text.contains(keyword))
+    }
+
+    /// Whether a document is valid. Unlike [`Schema::check`], it spends no time on errors.
+    pub(crate) fn accepts(&self, document: &Json) -> bool {
+        document.parse().is_ok_and(|value: Value| self.root.is_valid(&value))
+    }
+
     /// Validates a document. On failure, returns the first errors, each with a JSON pointer.
     /// Their messages quote the document, so only its sender may see them.
     pub(crate) fn check(&self, document: &Json) -> Result<(), Vec<SchemaError>> {
@@ -270,6 +284,11 @@ enum Descent<'a> {
     /// No single subschema fully describes the value.
     Unsure,
 }
+
+/// The largest schema that is [simple](Schema::is_simple).
+const SIMPLE_BYTES_MAX: usize = 4 << 10;
+/// The beginnings of the keywords whose cost the size of a schema does not limit.
+const COSTLY: [&str; 4] = [r#""$ref"#, r#""$dynamicRef"#, r#""unevaluated"#, r#""pattern"#];
 
 /// Keywords that constrain the children of a container independently, or are unaffected by changes
 /// to them.

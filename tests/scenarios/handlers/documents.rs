@@ -12,11 +12,18 @@ use std::cell::Cell;
 const IMPORT: &str = r#"import { documents } from "quokka:documents";"#;
 /// The same commands, hidden behind other functions.
 const WRAPPED: &str = r#"
-const { put, patch } = documents();
+const { put, patch } = documents(schema);
 export const commands = {
   put: { ...put, handle: (state, request, context) => put.handle(state, request, context) },
   patch: { ...patch, handle: (state, request) => patch.handle(state, request) },
 };"#;
+/// Most generated documents match it.
+const SCHEMA: &str = r#"{
+  type: "object",
+  properties: { a: { not: { type: "string" } }, b: { maximum: 7, default: 1 } },
+  dependentRequired: { length: ["c"] },
+  maxProperties: 4,
+}"#;
 
 fn object(values: impl Strategy<Value = Value>) -> impl Strategy<Value = Value> {
     let usual = ["a", "b", "c", "10", "9", "", "\"\n", "é", "\u{e000}", "😀", "a$"];
@@ -65,9 +72,19 @@ async fn run(module: &Module, work: Work) -> (Ran, bool) {
 
 #[test]
 fn the_server_gives_the_same_bytes_as_javascript() {
+    compare_with_javascript("undefined", 600);
+}
+
+#[test]
+fn the_server_gives_the_same_bytes_as_javascript_with_a_schema() {
+    compare_with_javascript(SCHEMA, 300);
+}
+
+fn compare_with_javascript(schema: &str, in_server_min: usize) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let [native, wrapped] = ["export const commands = documents();", WRAPPED]
-        .map(|source| runtime.block_on(Module::new(&format!("{IMPORT}\n{source}"))));
+    let [native, wrapped] = ["export const commands = documents(schema);", WRAPPED]
+        .map(|source| format!("{IMPORT}\nconst schema = {schema};\n{source}"))
+        .map(|source| runtime.block_on(Module::new(&source)));
     let commands = prop::collection::vec((select(vec!["put", "patch", "patch"]), document()), 1..4);
     let config = ProptestConfig {
         cases: 1000,
@@ -83,7 +100,8 @@ fn the_server_gives_the_same_bytes_as_javascript() {
         prop_assert_eq!(runtime.block_on(run(&wrapped, work)), (found, false));
         in_server.set(in_server.get() + usize::from(is_native));
     });
-    assert!(in_server.get() > 600, "only {} batches ran in the server", in_server.get());
+    let in_server = in_server.get();
+    assert!(in_server > in_server_min, "only {in_server} batches ran in the server");
 }
 
 #[tokio::test]
@@ -91,11 +109,19 @@ async fn a_type_with_rules_of_its_own_runs_in_javascript() {
     let all = "export const commands = documents();";
     let put_with =
         |key| format!("export const commands = {{ put: {{ ...documents().put, {key} }} }};");
+    let with_schema = |schema: &str| format!("export const commands = documents({schema});");
     for (source, in_server) in [
         (format!("{all} export const query = {{}};"), true),
         (put_with("creates: true"), true),
-        ("export const commands = documents({ type: 'object' });".to_owned(), false),
-        (format!("{all} export const state = {{ type: 'object' }};"), false),
+        (with_schema("{ type: 'object' }"), true),
+        (with_schema("{ properties: { a: { type: 'integer', format: 'int64' } } }"), false),
+        (with_schema("{ properties: { a: { $ref: '#' } } }"), false),
+        (with_schema("{ properties: { a: { pattern: 'b' } } }"), false),
+        (with_schema("{ unevaluatedProperties: false }"), false),
+        (with_schema("{ properties: { a: { const: 'x'.repeat(5000) } } }"), false),
+        (format!("{all} export const state = {{ type: 'object' }};"), true),
+        (format!("{all} export const state = {{ required: ['b'] }};"), false),
+        (format!("{all} export const state = {{ unevaluatedProperties: false }};"), false),
         (format!("{all} export const unique = {{ a: (state) => state.a }};"), false),
         (format!("{all} export const expires = (state) => state.until;"), false),
         (put_with("request: { type: 'object', required: ['b'] }"), false),

@@ -1,10 +1,12 @@
 //! Runs `put` and `patch` of `quokka:documents` in the server, which saves a call to a process.
 //!
-//! It handles only what plainly succeeds: small objects of a type without a schema, `unique` or
-//! `expires`. A batch with anything else runs in JavaScript, which defines the results.
+//! It handles only what plainly succeeds: small, valid objects of a type that has no `unique` or
+//! `expires`, and only simple schemas. A batch with anything else runs in JavaScript, which defines
+//! the results.
 
 use super::process::protocol::DocumentCommand;
-use crate::{Description, Ran, cpu};
+use crate::schema::Schema;
+use crate::{Description, Ran, Schemas, cpu};
 use quokka_core::execute::{Call, Decision, Execute};
 use quokka_core::{CommandName, Creates, EntityId, Failure, Json, State, Work};
 use serde_json::value::RawValue;
@@ -14,12 +16,45 @@ use std::collections::BTreeMap;
 /// The largest request or state. A process keeps larger states parsed, which is faster.
 const BYTES_MAX: usize = 4 << 10;
 
-pub(super) type Commands = BTreeMap<CommandName, DocumentCommand>;
+/// The commands of a type that the server can run.
+#[derive(Default)]
+pub(super) struct Commands {
+    by_name: BTreeMap<CommandName, Command>,
+    state_schema: Option<Schema>,
+}
+
+struct Command {
+    kind: DocumentCommand,
+    /// `None` also if the request becomes the state, and has the same schema.
+    request_schema: Option<Schema>,
+}
+
+impl Commands {
+    /// Returns `None` if there are no commands, or if a schema does not compile.
+    pub(super) fn new(
+        kinds: BTreeMap<CommandName, DocumentCommand>,
+        schemas: &Schemas,
+    ) -> Option<Commands> {
+        let mut by_name = BTreeMap::new();
+        for (name, kind) in kinds {
+            let request = &schemas.commands.get(&name)?.request;
+            let is_checked_as_state = kind == DocumentCommand::Put && *request == schemas.state;
+            let request = request.as_ref().filter(|_| !is_checked_as_state);
+            let request_schema = request.map(Schema::compile).transpose().ok()?;
+            by_name.insert(name, Command { kind, request_schema });
+        }
+        if by_name.is_empty() {
+            return None;
+        }
+        let state_schema = schemas.state.as_ref().map(Schema::compile).transpose().ok()?;
+        Some(Commands { by_name, state_schema })
+    }
+}
 
 /// Returns `None` if the batch must run in JavaScript.
 pub(super) fn run(description: &Description, commands: &Commands, work: &Work) -> Option<Ran> {
     let is_small = |state: &State| state.len() < BYTES_MAX;
-    let may_run = work.tasks.iter().all(|task| commands.contains_key(&task.command))
+    let may_run = work.tasks.iter().all(|task| commands.by_name.contains_key(&task.command))
         && work.entities.iter().flat_map(|entity| &entity.state).all(is_small);
     if !may_run {
         return None;
@@ -41,10 +76,14 @@ impl Attempt<'_> {
             return None;
         }
         cpu::charge(&self.description.entity_type, command);
-        match self.commands.get(command)? {
-            DocumentCommand::Put => Some(request.clone()),
-            DocumentCommand::Patch => merge(state.text()?.as_str(), request.as_str()),
-        }
+        let Command { kind, request_schema } = self.commands.by_name.get(command)?;
+        let after = match kind {
+            DocumentCommand::Put => request.clone(),
+            DocumentCommand::Patch => merge(state.text()?.as_str(), request.as_str())?,
+        };
+        let is_valid = request_schema.as_ref().is_none_or(|it| it.accepts(request))
+            && self.commands.state_schema.as_ref().is_none_or(|it| it.accepts(&after));
+        is_valid.then_some(after)
     }
 
     fn fail(&mut self) -> Failure {

@@ -255,7 +255,8 @@ fn describe(
             warnings,
             is_retired: false,
         };
-        let in_server = manifest.built_in.in_server;
+        let in_server = documents::Commands::new(manifest.built_in.in_server, &description.schemas)
+            .unwrap_or_default();
         let cost = pool.cost_of(index);
         let handlers = JsHandlers { description, in_server, cost, index, pool: pool.clone() };
         set.insert(entity_type.clone(), Arc::new(handlers));

@@ -4,8 +4,10 @@
 use super::exports::Exports;
 use super::sources::DOCUMENTS;
 use crate::js::process::protocol::{BuiltInCommands, DocumentCommand};
+use crate::schema::Schema;
 use rquickjs::{Error, Function, Object, Value};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 /// `built_in` has the exports of `quokka:documents`. Stored code has its own copy of that module
 /// among its `files`, which runs in JavaScript if its text differs from the current one.
@@ -20,8 +22,10 @@ pub(super) fn built_in_commands(
         return found;
     };
     let is_current = files.get(DOCUMENTS.0).is_some_and(|text| text == DOCUMENTS.1);
-    let has_rules =
-        exports.state_schema.is_some() || !exports.unique.is_empty() || exports.expires.is_some();
+    let is_simple = |schema: &Option<Rc<Schema>>| schema.as_deref().is_none_or(Schema::is_simple);
+    let has_rules = !is_simple(&exports.state_schema)
+        || !exports.unique.is_empty()
+        || exports.expires.is_some();
     for (name, command) in exports.commands.iter().filter(|(_, command)| !command.reads) {
         let Ok(handle) = command.handle.clone().restore(built_in.ctx()) else { continue };
         let handle = handle.into_value();
@@ -29,9 +33,8 @@ pub(super) fn built_in_commands(
         if *kind == DocumentCommand::Put {
             found.puts.insert(name.clone());
         }
-        let takes_any_object =
-            command.request.as_ref().is_some_and(|it| it.text().as_str() == r#"{"type":"object"}"#);
-        let is_plain = takes_any_object && command.uses.is_empty() && command.response.is_none();
+        let is_plain =
+            is_simple(&command.request) && command.uses.is_empty() && command.response.is_none();
         if is_current && !has_rules && is_plain {
             found.in_server.insert(name.clone(), *kind);
         }
