@@ -32,7 +32,7 @@ const SHRINKINGS_MAX: usize = 3;
 
 /// Small statements waste the database's time, and hardly shorten the waits of clients. So a step
 /// has this many items, if they take at most that multiple of its time.
-const ITEMS_ENOUGH: usize = 512;
+pub(super) const ITEMS_ENOUGH: usize = 512;
 const ITEMS_ENOUGH_STEPS: u32 = 8;
 /// It has at least this many, unless they would take longer than that.
 pub const STEP_ITEMS_MIN: usize = 128;

@@ -1,6 +1,6 @@
 //! Records the steps of background work and the requests of clients, and makes the work pause.
 
-use super::controller::{Limit, Pace};
+use super::controller::{ITEMS_ENOUGH, Limit, Pace, STEP_ITEMS_MIN};
 use super::impact::{Activity, Impact, Sample, WINDOW};
 use crate::metrics;
 use parking_lot::Mutex;
@@ -67,6 +67,8 @@ struct State {
     rested_at: Instant,
     /// The total of the pauses, for each kind of work.
     paused: [Duration; LABELS.len()],
+    /// The number of lines that the steps of bulk requests have reached.
+    bulk_size: usize,
 }
 
 struct Request {
@@ -86,6 +88,7 @@ impl Default for Pacer {
             pausing: 0,
             rested_at: Instant::now(),
             paused: Default::default(),
+            bulk_size: STEP_ITEMS_MIN,
         }))
     }
 }
@@ -141,6 +144,17 @@ impl Pacer {
         let number = state.last_number;
         state.running.insert(number, now);
         Throttle { pacer: self.clone(), work, number, began: now }
+    }
+
+    /// Records the number of lines that the steps of a bulk request have reached.
+    pub fn note_bulk_size(&self, size: usize) {
+        self.0.lock().bulk_size = size;
+    }
+
+    /// The number of lines for the first step of a bulk request while there are clients. It
+    /// continues from the last request, up to a limit, because those lines may have been cheaper.
+    pub fn first_bulk_size(&self) -> usize {
+        self.0.lock().bulk_size.clamp(STEP_ITEMS_MIN, ITEMS_ENOUGH)
     }
 
     /// The recent steps of this node, which may add the `allowance` to the latency of clients.

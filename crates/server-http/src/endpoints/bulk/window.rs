@@ -42,7 +42,7 @@ impl<'p> Window<'p> {
             pacer,
             lines: Arc::new(Semaphore::new(LINES_MAX)),
             bytes: Arc::new(Semaphore::new(BYTES_MAX)),
-            size: if pacer.pace().has_clients { STEP_ITEMS_MIN } else { LINES_MAX },
+            size: if pacer.pace().has_clients { pacer.first_bulk_size() } else { LINES_MAX },
             step: None,
             unpaced: STEP_ITEMS_MIN,
         }
@@ -92,7 +92,12 @@ impl<'p> Window<'p> {
         if is_pause_due {
             self.until_in_flight(0).await;
         }
+        // The last step of a request may be short, which says little about the cost of a line.
+        let is_representative = lines >= self.size / 2;
         self.size = throttle.next_size(self.size, lines).min(LINES_MAX);
+        if is_representative {
+            self.pacer.note_bulk_size(self.size);
+        }
         if is_pause_due {
             throttle.pause().await;
         }
@@ -139,6 +144,19 @@ mod tests {
             gaps
         };
         tokio::join!(send, run).1
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_continues_with_the_steps_of_the_last_one_up_to_a_limit() {
+        let pacer = Arc::<Pacer>::default();
+        pacer.set_pace(Pace { has_clients: true, ..Pace::FULL });
+        let mut first = Window::new(&pacer);
+        assert_eq!(first.size, STEP_ITEMS_MIN);
+        for _ in 0..10_000 {
+            assert!(first.share(100).await.is_ok());
+        }
+        assert_eq!(first.size, LINES_MAX);
+        assert_eq!(Window::new(&pacer).size, 512);
     }
 
     #[tokio::test(start_paused = true)]
