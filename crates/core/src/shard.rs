@@ -33,10 +33,18 @@ impl ShardCount {
     ///
     /// Stored data depends on this function, so it must never change.
     pub fn shard_of(self, id: &EntityId) -> ShardId {
-        let digest = Sha256::digest(id.as_str().as_bytes());
-        let hash = digest.iter().take(8).fold(0_u64, |hash, byte| hash << 8 | u64::from(*byte));
-        ShardId((hash % u64::from(self.0)) as u16)
+        ShardId((hash(id.as_str()) % u64::from(self.0)) as u16)
     }
+}
+
+fn hash(id: &str) -> u64 {
+    let digest = Sha256::digest(id.as_bytes());
+    digest.iter().take(8).fold(0_u64, |hash, byte| hash << 8 | u64::from(*byte))
+}
+
+/// A sort key that makes the ids of each shard adjacent, for any count that is a power of two.
+pub fn shard_rank(id: &str) -> u64 {
+    hash(id).reverse_bits()
 }
 
 impl fmt::Display for ShardId {
@@ -90,6 +98,18 @@ mod tests {
             held[usize::from(count.shard_of(&EntityId::trusted(&format!("id-{number}"))).0)] += 1;
         }
         assert!(held.iter().all(|ids| (100..=220).contains(ids)), "{held:?}");
+    }
+
+    #[test]
+    fn the_rank_keeps_the_ids_of_a_shard_together() {
+        let mut ids = Vec::from_iter((0..2000).map(|number| format!("id-{number}")));
+        ids.sort_by_key(|id| shard_rank(id));
+        for count in [1, 16, 64] {
+            let shard_of = |id: &String| ShardCount(count).shard_of(&EntityId::trusted(id));
+            let mut shards = Vec::from_iter(ids.iter().map(shard_of));
+            shards.dedup();
+            assert_eq!(shards.len(), usize::from(count));
+        }
     }
 
     #[test]

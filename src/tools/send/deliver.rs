@@ -13,6 +13,10 @@ use quokka_platform::backoff::Backoff;
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
+/// The limits on one request. The last line may exceed the byte limit, which is chosen to stay
+/// below the 1 MiB that proxies accept by default.
+pub(super) const REQUEST_LINES: usize = 4000;
+pub(super) const REQUEST_BYTES: usize = 768 * 1024;
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(2);
 const REUSED: &str = "its command id was used for another request";
@@ -66,7 +70,7 @@ impl Courier {
         let mut backoff = Backoff::between(FIRST_WAIT, WAIT_MAX);
         let (mut since, mut stop) = (Instant::now(), None);
         loop {
-            let sent = Vec::from_iter(open.drain(..open.len().min(self.pace.lines_max())));
+            let sent = self.next_request(lines, &mut open);
             let texts: Vec<&str> = sent.iter().map(|at| lines[*at].text.as_str()).collect();
             let began = Instant::now();
             let attempts = match lines[sent[0]].to {
@@ -122,6 +126,20 @@ impl Courier {
             self.bar.set_message(format!("retrying: {last}"));
             tokio::time::sleep(wait).await;
         }
+    }
+
+    /// Takes the indexes of the lines that fit in one request.
+    fn next_request(&self, lines: &[Line], open: &mut VecDeque<usize>) -> Vec<usize> {
+        let mut request = Vec::new();
+        let mut bytes = 0;
+        while request.len() < self.pace.lines_max().min(REQUEST_LINES)
+            && bytes < REQUEST_BYTES
+            && let Some(at) = open.pop_front()
+        {
+            bytes += lines[at].text.len();
+            request.push(at);
+        }
+        request
     }
 
     /// Converts the server's final response to the outcome of a line.
@@ -194,6 +212,9 @@ fn rounds(lines: &[Line]) -> Vec<Vec<usize>> {
         };
         rounds.resize(rounds.len().max(round + 1), Vec::new());
         rounds[round].push(at);
+    }
+    for round in &mut rounds {
+        round.sort_by_key(|at| lines[*at].rank);
     }
     rounds
 }

@@ -11,6 +11,7 @@ use super::table::Header;
 use anyhow::{Context, bail, ensure};
 use quokka_core::Json;
 use quokka_core::csv::{KEPT_ID, REASON};
+use quokka_core::shard::shard_rank;
 use serde_json::Value;
 use std::collections::HashMap;
 
@@ -30,6 +31,8 @@ pub(super) struct Line {
     /// Whether the id was generated from the line's content. A different request with such an id
     /// can only be a corrected version of this line.
     pub(crate) is_id_made: bool,
+    /// Lines that may run in any order are sent by rank, and otherwise as in the file.
+    pub(crate) rank: u64,
 }
 
 pub(super) enum Target {
@@ -147,7 +150,10 @@ impl<'a> Lines<'a> {
             give_id(&mut body, id);
         }
         let text = body.to_string();
-        Ok(Some(Line { number, record, text, to, id, is_id_made: is_id_wanted }))
+        // The server writes documents faster if those of a shard arrive together.
+        let is_document = self.requests.as_ref().is_some_and(Requests::are_documents);
+        let rank = body["entity_id"].as_str().filter(|_| is_document).map_or(0, shard_rank);
+        Ok(Some(Line { number, record, text, to, id, is_id_made: is_id_wanted, rank }))
     }
 
     fn read(&mut self) -> anyhow::Result<Option<(u64, Record, Draft)>> {

@@ -1,6 +1,6 @@
 //! Reads a file twice: first to validate all of it, then to send it in parts.
 
-use super::deliver::{Courier, Outcome};
+use super::deliver::{Courier, Outcome, REQUEST_BYTES, REQUEST_LINES};
 use super::described::Described;
 use super::file::Input;
 use super::lines::{Line, Lines, Target};
@@ -10,15 +10,14 @@ use super::printable::printable;
 use super::refused::Refused;
 use crate::tools::terminal::{progress_bar, say};
 use anyhow::{Context, anyhow, bail};
+use futures_util::future::join;
 use std::fmt;
 use std::io::Write;
 use std::time::Duration;
 
-/// The limits on one part of the file. The last line may exceed the byte limit, which is chosen to
-/// stay below the 1 MiB that proxies accept by default.
-const PART_LINES: usize = 4000;
-const PART_BYTES: usize = 768 * 1024;
-/// The same for the records of those lines, which include the columns that are not sent.
+/// A part of the file fills this many requests. Lines are reordered only within a part.
+const PART_REQUESTS: usize = 4;
+/// The maximum size of the records of a part, which include the columns that are not sent.
 const PART_RECORD_BYTES: usize = 16 << 20;
 /// The maximum number of refused lines to print. The file contains all of them.
 const SHOWN_MAX: u64 = 10;
@@ -53,7 +52,7 @@ pub(crate) async fn send_file(
     lines.notices().iter().for_each(|notice| note(&printable(notice)));
     let bar = progress_bar(Some(all), "{pos} of {len} lines, {eta} left {wide_msg}");
     let mut refused = Refused::new(lines.header(), input.encoding.as_deref())?;
-    let mut courier = Courier { link, pace: Pace::new(PART_LINES), deadline, bar };
+    let mut courier = Courier { link, pace: Pace::new(REQUEST_LINES), deadline, bar };
     let mut tally = Tally { all, ..Tally::default() };
     let sent = send_all(lines, &mut courier, &mut refused, &mut tally).await;
     drop(courier);
@@ -83,22 +82,10 @@ async fn send_all(
     refused: &mut Refused,
     tally: &mut Tally,
 ) -> anyhow::Result<()> {
-    loop {
-        let (mut part, mut bytes, mut record_bytes) = (Vec::<Line>::new(), 0, 0);
-        while part.len() < PART_LINES
-            && bytes < PART_BYTES
-            && record_bytes < PART_RECORD_BYTES
-            && let Some(line) = lines.next()?
-        {
-            bytes += line.text.len();
-            record_bytes += line.record.bytes();
-            tally.lacks_ids |= matches!(line.to, Target::New);
-            part.push(line);
-        }
-        if part.is_empty() {
-            return Ok(());
-        }
-        let (outcomes, ended) = courier.deliver(&part).await;
+    let mut part = read_part(&mut lines).await?;
+    while !part.is_empty() {
+        tally.lacks_ids |= part.iter().any(|line| matches!(line.to, Target::New));
+        let ((outcomes, ended), next) = join(courier.deliver(&part), read_part(&mut lines)).await;
         for (line, outcome) in part.into_iter().zip(outcomes) {
             match outcome {
                 Outcome::NotSent => {}
@@ -116,7 +103,27 @@ async fn send_all(
             }
         }
         ended.map_err(|reason| anyhow!(reason))?;
+        part = next?;
     }
+    Ok(())
+}
+
+/// It yields after each line, so that the previous part can be sent meanwhile.
+async fn read_part(lines: &mut Lines<'_>) -> anyhow::Result<Vec<Line>> {
+    let mut part = Vec::new();
+    let mut bytes = 0;
+    let mut record_bytes = 0;
+    while part.len() < PART_REQUESTS * REQUEST_LINES
+        && bytes < PART_REQUESTS * REQUEST_BYTES
+        && record_bytes < PART_RECORD_BYTES
+        && let Some(line) = lines.next()?
+    {
+        bytes += line.text.len();
+        record_bytes += line.record.bytes();
+        part.push(line);
+        tokio::task::yield_now().await;
+    }
+    Ok(part)
 }
 
 impl fmt::Display for Tally {
