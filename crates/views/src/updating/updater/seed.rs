@@ -109,6 +109,7 @@ impl Updater {
     pub(super) async fn seed_next(&mut self) -> Result<usize, Stopped> {
         let Some(seed) = &mut self.seed else { return Ok(1) };
         let (entity_type, after) = (seed.entity_type.clone(), seed.copied.last.clone());
+        let events = seed.copied.events;
         let page = match seed.ahead.take().filter(|page| page.fence == self.fence.number) {
             Some(page) => page,
             None => self.newest_after(&entity_type, &after, false).await?,
@@ -116,15 +117,32 @@ impl Updater {
         let Some(last) = page.last else {
             return self.end_seed().await.map(|()| 1);
         };
-        let reading = self.newest_after(&entity_type, &last, page.suits_listing);
-        let (letters, ahead) = tokio::join!(self.copy(&page.entries), reading);
-        self.add_dead_letters(&letters?).await?;
+        let copied = Copied { last, events: events + page.events };
+        let writing = async {
+            let letters = self.copy(&page.entries).await?;
+            if letters.is_empty() {
+                self.save_copied(&copied).await?;
+            }
+            Ok::<_, Stopped>(letters)
+        };
+        let reading = self.newest_after(&entity_type, &copied.last, page.suits_listing);
+        let (letters, ahead) = tokio::join!(writing, reading);
+        let letters = letters?;
+        // The checkpoint must not pass a dead letter that is not stored.
+        if !letters.is_empty() {
+            self.add_dead_letters(&letters).await?;
+            self.save_copied(&copied).await?;
+        }
         if let Some(seed) = &mut self.seed {
-            seed.copied = Copied { last, events: seed.copied.events + page.events };
-            seed.checkpoint.save(&seed.copied).await?;
+            seed.copied = copied;
             seed.ahead = Some(ahead?);
         }
         Ok(1)
+    }
+
+    async fn save_copied(&self, copied: &Copied) -> Result<(), StoreError> {
+        let Some(seed) = &self.seed else { return Ok(()) };
+        seed.checkpoint.save(copied).await
     }
 
     async fn end_seed(&mut self) -> Result<(), Stopped> {
