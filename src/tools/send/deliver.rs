@@ -218,3 +218,24 @@ fn rounds(lines: &[Line]) -> Vec<Vec<usize>> {
     }
     rounds
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::file::Record;
+    use super::*;
+
+    #[test]
+    fn lines_are_ordered_by_rank_but_never_pass_one_of_their_entity_or_a_bundle() {
+        let line = |(entity, rank): (&str, u64)| Line {
+            number: 0,
+            record: Record::Object(String::new()),
+            text: String::new(),
+            to: if entity.is_empty() { Target::Bundle } else { Target::Entity(entity.into()) },
+            id: None,
+            is_id_made: false,
+            rank,
+        };
+        let lines = [("a", 9), ("b", 5), ("a", 9), ("c", 5), ("b", 5), ("", 0), ("d", 1)].map(line);
+        assert_eq!(rounds(&lines), [vec![1, 3, 0], vec![4, 2], vec![5], vec![6]]);
+    }
+}
