@@ -34,8 +34,9 @@ final class Checks {
         "/",
         exchange -> {
           lastQueryString = exchange.getRequestURI().getQuery();
-          REQUESTS.add(new String(exchange.getRequestBody().readAllBytes(), "UTF-8"));
+          // A check that has seen this request may queue the response to its next one.
           String response = RESPONSES.poll();
+          REQUESTS.add(new String(exchange.getRequestBody().readAllBytes(), "UTF-8"));
           if (response != null) {
             exchange.sendResponseHeaders(200, 0);
             exchange.getResponseBody().write(response.replace('\'', '"').getBytes("UTF-8"));
