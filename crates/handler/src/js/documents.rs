@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 
 /// The largest request or state. A process keeps larger states parsed, which is faster.
 const BYTES_MAX: usize = 4 << 10;
+/// Only objects run here, so this schema is not worth parsing a request for.
+const ANY_OBJECT: &str = r#"{"type":"object"}"#;
 
 /// The commands of a type that the server can run.
 #[derive(Default)]
@@ -25,7 +27,7 @@ pub(super) struct Commands {
 
 struct Command {
     kind: DocumentCommand,
-    /// `None` also if the request becomes the state, and has the same schema.
+    /// `None` also if it is [`ANY_OBJECT`], or if the request is checked as the state.
     request_schema: Option<Schema>,
 }
 
@@ -39,7 +41,8 @@ impl Commands {
         for (name, kind) in kinds {
             let request = &schemas.commands.get(&name)?.request;
             let is_checked_as_state = kind == DocumentCommand::Put && *request == schemas.state;
-            let request = request.as_ref().filter(|_| !is_checked_as_state);
+            let request =
+                request.as_ref().filter(|it| !is_checked_as_state && it.as_str() != ANY_OBJECT);
             let request_schema = request.map(Schema::compile).transpose().ok()?;
             by_name.insert(name, Command { kind, request_schema });
         }
