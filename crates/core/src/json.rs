@@ -235,13 +235,11 @@ impl<'de> serde::Deserialize<'de> for Json {
 /// characters, all else as is.
 pub fn write_string(out: &mut String, text: &str) {
     out.push('"');
-    let mut copied = 0;
-    for (at, byte) in text.bytes().enumerate() {
-        if byte >= 0x20 && byte != b'"' && byte != b'\\' {
-            continue;
-        }
-        out.push_str(&text[copied..at]);
-        copied = at + 1;
+    let mut rest = text;
+    while let Some(at) = first_to_escape(rest.as_bytes()) {
+        let byte = rest.as_bytes()[at];
+        out.push_str(&rest[..at]);
+        rest = &rest[at + 1..];
         match byte {
             b'"' => out.push_str("\\\""),
             b'\\' => out.push_str("\\\\"),
@@ -258,8 +256,22 @@ pub fn write_string(out: &mut String, text: &str) {
             }
         }
     }
-    out.push_str(&text[copied..]);
+    out.push_str(rest);
     out.push('"');
+}
+
+/// The position of the first quote, backslash or control character. Tests eight bytes at a time.
+fn first_to_escape(bytes: &[u8]) -> Option<usize> {
+    let repeated = |byte: u8| u64::from_ne_bytes([byte; 8]);
+    // A subtraction sets the high bit of the first byte that is below the bound.
+    let has_below =
+        |word: u64, bound: u8| word.wrapping_sub(repeated(bound)) & !word & repeated(0x80) != 0;
+    let has = |word: u64, byte: u8| has_below(word ^ repeated(byte), 1);
+    let is_plain = |word: &u64| !(has_below(*word, 0x20) || has(*word, b'"') || has(*word, b'\\'));
+    let words = bytes.as_chunks().0.iter().map(|chunk| u64::from_ne_bytes(*chunk));
+    let skipped = 8 * words.take_while(is_plain).count();
+    let at = bytes[skipped..].iter().position(|byte| matches!(byte, ..0x20 | b'"' | b'\\'))?;
+    Some(skipped + at)
 }
 
 /// Appends a finite number in canonical form. For NaN and the infinities, appends nothing and
@@ -286,6 +298,20 @@ mod tests {
             |error| format!("{:?}@{}", error.reason, error.offset),
             |json| json.to_string(),
         )
+    }
+
+    #[test]
+    fn every_byte_to_escape_is_found_at_every_position() {
+        for filler in [b' ', b'#', b'a', 0x80, 0xa2, 0xff] {
+            for byte in 0..=u8::MAX {
+                for at in 0..19 {
+                    let mut bytes = [filler; 19];
+                    bytes[at] = byte;
+                    let expected = (byte < 0x20 || b"\"\\".contains(&byte)).then_some(at);
+                    assert_eq!(first_to_escape(&bytes), expected, "{bytes:?}");
+                }
+            }
+        }
     }
 
     #[test]

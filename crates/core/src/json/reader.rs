@@ -1,11 +1,12 @@
 //! Parses JSON and writes its canonical form.
 
-use super::{JsonError, JsonErrorReason, is_rounded, write_f64, write_string};
+use super::{JsonError, JsonErrorReason, first_to_escape, is_rounded, write_f64, write_string};
+use std::borrow::Cow;
 use std::ops::Range;
 
 /// A field of the object being written: its key, and the range of `"key":value` in the output.
-pub(super) struct Field {
-    pub(super) key: String,
+pub(super) struct Field<'a> {
+    pub(super) key: Cow<'a, str>,
     pub(super) written: Range<usize>,
 }
 
@@ -27,7 +28,7 @@ pub(super) struct Reader<'a> {
     pub(super) long_decimals: LongDecimals,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
     pub(super) fn fail<T>(&self, reason: JsonErrorReason) -> Result<T, JsonError> {
         Err(JsonError { reason, offset: self.at })
     }
@@ -47,7 +48,7 @@ impl Reader<'_> {
         match self.bytes.get(self.at) {
             Some(b'{') => self.nested(Self::object),
             Some(b'[') => self.nested(Self::array),
-            Some(b'"') => self.string().map(|key| write_string(&mut self.out, &key)),
+            Some(b'"') => self.string().map(drop),
             Some(b'-' | b'0'..=b'9') => self.number(),
             Some(b't') => self.word("true"),
             Some(b'f') => self.word("false"),
@@ -132,16 +133,17 @@ impl Reader<'_> {
         self.out.push('{');
         if !self.closes(b'}') {
             let start = self.out.len();
-            let mut members: Vec<Field> = Vec::new();
+            let mut members: Vec<Field<'a>> = Vec::new();
             let mut sorted = true;
             loop {
                 let key_at = self.at;
                 if self.bytes.get(self.at) != Some(&b'"') {
                     return self.fail_at_next(JsonErrorReason::UnexpectedCharacter);
                 }
+                let from = self.out.len();
                 let key = self.string()?;
                 if let Some(last) = members.last() {
-                    match last.key.as_str().cmp(&key) {
+                    match last.key.cmp(&key) {
                         std::cmp::Ordering::Less => {}
                         std::cmp::Ordering::Equal => {
                             return Err(JsonError {
@@ -152,8 +154,6 @@ impl Reader<'_> {
                         std::cmp::Ordering::Greater => sorted = false,
                     }
                 }
-                let from = self.out.len();
-                write_string(&mut self.out, &key);
                 self.expect(b':')?;
                 self.out.push(':');
                 self.space();
@@ -173,7 +173,11 @@ impl Reader<'_> {
     }
 
     /// Sorts the fields written since `start` by key.
-    pub(super) fn sort(&mut self, start: usize, mut members: Vec<Field>) -> Result<(), JsonError> {
+    pub(super) fn sort(
+        &mut self,
+        start: usize,
+        mut members: Vec<Field<'a>>,
+    ) -> Result<(), JsonError> {
         members.sort_by(|a, b| a.key.cmp(&b.key));
         if members.windows(2).any(|pair| pair[0].key == pair[1].key) {
             return self.fail(JsonErrorReason::DuplicateKey);
@@ -190,20 +194,32 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Decodes a string literal, starting at its opening quote.
-    pub(super) fn string(&mut self) -> Result<String, JsonError> {
+    /// Writes a string literal, starting at its opening quote. Returns its content.
+    fn string(&mut self) -> Result<Cow<'a, str>, JsonError> {
+        let from = self.at;
         self.at += 1;
-        let mut text = String::new();
+        let plain = self.unescaped();
+        if self.take(b'"') {
+            self.out.push_str(&self.text[from..self.at]);
+            return Ok(Cow::Borrowed(plain));
+        }
+        let text = self.rest_of_string(plain.to_owned())?;
+        write_string(&mut self.out, &text);
+        Ok(Cow::Owned(text))
+    }
+
+    /// Consumes the characters of a string that stand for themselves.
+    fn unescaped(&mut self) -> &'a str {
+        let rest = &self.text[self.at..];
+        let length = first_to_escape(rest.as_bytes()).unwrap_or(rest.len());
+        self.at += length;
+        &rest[..length]
+    }
+
+    /// Decodes the rest of a string literal, and appends it to `text`.
+    fn rest_of_string(&mut self, mut text: String) -> Result<String, JsonError> {
         loop {
-            let from = self.at;
-            while self
-                .bytes
-                .get(self.at)
-                .is_some_and(|byte| *byte >= 0x20 && *byte != b'"' && *byte != b'\\')
-            {
-                self.at += 1;
-            }
-            text.push_str(&self.text[from..self.at]);
+            text.push_str(self.unescaped());
             match self.bytes.get(self.at) {
                 None => return self.fail(JsonErrorReason::UnexpectedEnd),
                 Some(b'"') => {

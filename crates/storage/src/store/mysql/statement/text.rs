@@ -2,7 +2,10 @@
 
 use crate::store::sql::{Bound, bound};
 use crate::store::{Sql, StoreError};
+use memchr::memchr2_iter;
 use quokka_core::EntityType;
+
+const CTRL_Z: u8 = 0x1a;
 
 /// A statement under construction.
 #[derive(Clone)]
@@ -43,20 +46,25 @@ impl Statement {
         self.0.push(b'\'');
         let bytes = text.as_bytes();
         let mut from = 0;
-        for (at, byte) in bytes.iter().enumerate() {
-            let escape = match byte {
-                b'\'' | b'\\' => *byte,
-                0 => b'0',
-                0x1a => b'Z',
-                _ => continue,
-            };
-            self.0.extend_from_slice(&bytes[from..at]);
-            self.0.extend_from_slice(&[b'\\', escape]);
+        for at in memchr2_iter(0, CTRL_Z, bytes) {
+            self.escape_quotes(&bytes[from..at]);
+            self.sql(if bytes[at] == CTRL_Z { "\\Z" } else { "\\0" });
             from = at + 1;
         }
-        self.0.extend_from_slice(&bytes[from..]);
+        self.escape_quotes(&bytes[from..]);
         self.0.push(b'\'');
         self
+    }
+
+    /// Writes bytes, with a backslash before each quote and backslash.
+    fn escape_quotes(&mut self, bytes: &[u8]) {
+        let mut from = 0;
+        for at in memchr2_iter(b'\'', b'\\', bytes) {
+            self.0.extend_from_slice(&bytes[from..at]);
+            self.0.push(b'\\');
+            from = at;
+        }
+        self.0.extend_from_slice(&bytes[from..]);
     }
 
     pub(in crate::store::mysql) fn text_or_null(&mut self, text: Option<&str>) -> &mut Statement {
