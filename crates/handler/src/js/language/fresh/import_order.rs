@@ -4,7 +4,7 @@ use super::rewrite::{Form, Origin, Parsed, parse};
 use super::stateless;
 use super::stateless::Kind;
 use crate::js::language::built_in::BuiltIn;
-use crate::js::language::sources::resolve;
+use crate::js::language::sources::{DOCUMENTS, resolve};
 use quokka_core::CollectTree;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -132,6 +132,10 @@ impl Rewriter<'_> {
         parsed: &Parsed,
         indexes: &[usize],
     ) -> Result<BTreeMap<String, Kind>, String> {
+        // Stored code has its own copy of this module, which may differ.
+        if source == DOCUMENTS.1 {
+            return Ok(BTreeMap::from([("documents".to_owned(), Kind::Factory)]));
+        }
         let other = |number: usize, name: &str| {
             self.done[indexes[number]].kinds.get(name).copied().unwrap_or(Kind::Other)
         };

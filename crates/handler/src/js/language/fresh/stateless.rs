@@ -6,7 +6,7 @@
 //! module is stateless if:
 //!
 //! - its top level only defines constants and functions, using the syntax in [`TOP_LEVEL`], and
-//!   calls nothing;
+//!   calls nothing but `Object.freeze` and a [`Kind::Factory`];
 //! - its functions use module-level names only as their [`Kind`] allows;
 //! - its functions do not name the [scratch global](scratch);
 //! - all other syntax in its functions is in [`FUNCTIONS`].
@@ -62,6 +62,9 @@ pub(super) enum Kind {
     Table,
     /// A function of the module. Only calls are allowed, as in `name()`.
     Function,
+    /// A built-in function that only wraps its arguments in objects, together with functions that
+    /// keep no state. The top level may call it. No use in a function is allowed.
+    Factory,
     /// Any other module-level value. No use is allowed.
     Other,
 }
@@ -239,6 +242,11 @@ impl Checker {
         call.callee.is_specific_member_access("Object", "freeze") && self.known("Object").is_none()
     }
 
+    fn is_factory(&self, callee: &Expression<'_>) -> bool {
+        let Expression::Identifier(name) = callee else { return false };
+        self.known(&name.name) == Some(Kind::Factory)
+    }
+
     fn function(&mut self, parameters: &FormalParameters<'_>, body: &FunctionBody<'_>) {
         self.functions += 1;
         self.scopes.push(Scope::default());
@@ -343,7 +351,7 @@ impl<'a> Visit<'a> for Checker {
 
     fn visit_call_expression(&mut self, call: &CallExpression<'a>) {
         if self.functions == 0 {
-            if !self.is_freeze(call) {
+            if !self.is_freeze(call) && !self.is_factory(&call.callee) {
                 self.refuse("its top level makes a call");
             }
         } else if let Expression::Identifier(name) = &call.callee {

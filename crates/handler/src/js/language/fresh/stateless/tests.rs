@@ -4,7 +4,7 @@ use super::{Kind, check};
 use crate::RandomKey;
 use crate::js::language::context::LoadContext;
 use crate::js::language::module::Module;
-use crate::js::language::sources::Sources;
+use crate::js::language::sources::{DOCUMENTS, Sources};
 use crate::js::process::protocol::{Load, Settings};
 use crate::js::process::watchdog::Shared;
 use quokka_core::{CommandId, CommandName, EntityId, EntityType, LogIdentity};
@@ -245,6 +245,23 @@ const KEEPING: &[(&str, &str)] = &[
         "lib/default.js: its top level does",
     ),
     ("import { make } from './lib/make.js'; const commands = { hit: make(0) };", "a call"),
+    // The ready-made commands.
+    (
+        "import { documents } from 'quokka:documents'; const hit = () => { const f = documents().put.handle; f.n = (f.n ?? 0) + 1; return f.n; };",
+        "change `documents`",
+    ),
+    (
+        "import { documents } from 'quokka:documents'; const all = documents({ n: 0 }); const hit = () => ++all.put.request.n;",
+        "change `all`",
+    ),
+    (
+        "import { documents } from 'quokka:documents'; const all = { ...documents({ n: 0 }) }; const hit = () => ++all.put.request.n;",
+        "change `all`",
+    ),
+    (
+        "const documents = (n) => ({ handle: () => ++n }); const commands = { hit: documents(0) };",
+        "a call",
+    ),
 ];
 
 /// Stateless modules.
@@ -261,6 +278,7 @@ const CLEAN: &[&str] = &[
     "const hit = () => { const own = { n: 0, get next() { return ++own.n; }, [`a${1}`]: 2 }; switch (own.next) { case 1: return own; default: throw new Error('no'); } };",
     "import { LIMIT, rates, half } from './lib/plain.js'; const hit = () => half(LIMIT) + rates.low;",
     "import { LIMIT, half as part } from './lib/again_plain.js'; const hit = () => part(LIMIT);",
+    "import { documents } from 'quokka:documents'; const schema = { type: 'object' }; const commands = { ...documents(schema), hit: { handle: () => schema.type } };",
     "const hit = () => [() => eval('1'), () => Function('1')()].map((f) => { try { return f(); } catch (error) { return String(error); } });",
     "const hit = () => [Math.max(1, 2), Object.entries({ a: 1 }), JSON.stringify([1]), /a/g.exec('a').index, typeof none];",
 ];
@@ -287,6 +305,7 @@ const REFUSED: &[(&str, &str)] = &[
 ];
 
 const FILES: &[(&str, &str)] = &[
+    DOCUMENTS,
     ("lib/memo.js", "export const memo = { n: 0 };"),
     ("lib/count.js", "let n = 0; export function next() { return ++n; }"),
     ("lib/again.js", "export * as all from './memo.js'; export { memo as same } from './memo.js';"),
@@ -403,6 +422,14 @@ fn built_in_modules_and_web_globals_keep_a_module_stateless() {
         let [first, second] = responses(&module, false);
         assert!(first.starts_with("[true,") && first == second, "{source}: {first} {second}");
     }
+}
+
+/// What [`Kind::Factory`] assumes of `quokka:documents`.
+#[test]
+fn the_ready_made_commands_are_stateless_and_capture_nothing() {
+    let (handlers, factory) = DOCUMENTS.1.split_once("export function documents").unwrap();
+    assert_eq!(check(handlers, BTreeMap::new()).err(), None);
+    assert!(!factory.contains("=>") && !factory.contains("function"));
 }
 
 #[test]
