@@ -1,5 +1,7 @@
 //! The budget of scans, the fields that queries can name, and live queries.
 
+mod long_reads;
+
 use super::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -155,7 +157,7 @@ async fn bounded_a_scan_ends_when_its_client_leaves() {
         client.shutdown().await.unwrap();
         let mut response = String::new();
         client.read_to_string(&mut response).await.unwrap();
-        assert!(response.contains("the connection was closed during the scan"), "{response}");
+        assert!(response.contains("the connection was closed during the query"), "{response}");
     }
 }
 

@@ -1,7 +1,9 @@
 //! The embedded store.
 
 use quokka_core::{EntityType, Event, Head, Needs};
-use quokka_storage::store::{AppendError, OpenError, Options, Sql, StoreError, Timing, open};
+use quokka_storage::store::{
+    AppendError, OpenError, Options, Sql, StoreError, Timing, long_reads, open,
+};
 use quokka_testing::fixtures::{event, options, partition, store};
 use std::time::Duration;
 
@@ -114,6 +116,20 @@ async fn a_locked_file_means_not_committed() {
     other_client.execute_batch("ROLLBACK").unwrap();
     store.append(&partition(7), &[event(1, "a", 1, "k")], Timing::Untimed).await.unwrap();
     store.ready().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_long_read_outlasts_the_statement_timeout_and_ends_with_its_caller() {
+    let file = File::fresh().unwrap();
+    drop(store(file.url()).await);
+    let statement_timeout = Duration::from_secs(1);
+    let store = open(&Options { statement_timeout, ..options(file.url()) }).await.unwrap();
+    let endless =
+        "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT COUNT(*) FROM n";
+    let read = long_reads::allow(store.select(Sql::plain(endless), 1));
+    let outcome = tokio::time::timeout(2 * statement_timeout, read).await;
+    assert!(outcome.is_err(), "{outcome:?}");
+    super::until("the connection is free", async || store.connections().0 == 0).await;
 }
 
 /// An append writes nothing if a value does not fit its column or the table is missing.

@@ -56,4 +56,4 @@ pub use lease::Lease;
 pub use open::{check_url, inspect, open, open_as_it_is};
 pub use reader::Reader;
 pub use server_pin::ServerPin;
-pub use sql::{Cells, Dialect, Sql};
+pub use sql::{Cells, Dialect, Sql, long_reads};

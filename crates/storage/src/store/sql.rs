@@ -4,6 +4,8 @@
 //! Statements are built with `sea-query`. Values are kept separate from the SQL text, and each
 //! engine binds them in its own way.
 
+pub mod long_reads;
+
 use super::StoreError;
 use sea_query::{
     MysqlQueryBuilder, QueryStatementWriter, SchemaStatementBuilder, SqliteQueryBuilder, Value,

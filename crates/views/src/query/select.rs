@@ -137,8 +137,33 @@ impl Select {
         Ok(unfit.map(|unfit| Merge { fields, selection, sink, route, dependence, unfit, budget }))
     }
 
+    /// Applies the budget to a read that leaves many rows to the sink. A scan checks it by itself.
+    fn limited<'a, T: Send + 'a>(
+        &'a self,
+        read: BoxFuture<'a, Result<T, SinkError>>,
+        budget: &'a Budget,
+    ) -> BoxFuture<'a, Result<T, SinkError>> {
+        if matches!(self.route.method, Method::Scan(_)) || self.route.reads == Reads::Page {
+            return read;
+        }
+        let advice = match self.selection.groups {
+            Some(_) => "narrow its filter, or declare a total for it",
+            None => "narrow its filter, or add an index that also has its order",
+        };
+        Box::pin(budget.limit(read, move || budget.incomplete(&self.fields, advice)))
+    }
+
     /// Returns a page of rows.
     pub fn rows<'a>(
+        &'a self,
+        start: Start,
+        limit: usize,
+        budget: &'a Budget,
+    ) -> BoxFuture<'a, Result<ScanPage<Document>, SinkError>> {
+        self.limited(self.read_rows(start, limit, budget), budget)
+    }
+
+    fn read_rows<'a>(
         &'a self,
         start: Start,
         limit: usize,
@@ -241,7 +266,7 @@ impl Select {
         limit: usize,
         budget: &'a Budget,
     ) -> BoxFuture<'a, Result<ScanPage<Group>, SinkError>> {
-        Box::pin(async move {
+        let read = Box::pin(async move {
             let (mut after, mut to_skip) = match start {
                 Start::After(after) => (after, 0),
                 Start::Offset(count) => (None, count),
@@ -255,7 +280,8 @@ impl Select {
                 (after, to_skip) = (skipped.next, to_skip - skipped.items.len());
             }
             self.find_groups(after, limit, budget).await
-        })
+        });
+        self.limited(read, budget)
     }
 
     async fn find_groups(

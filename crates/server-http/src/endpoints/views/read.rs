@@ -11,13 +11,14 @@ use hyper::Method;
 use hyper::http::request::Parts;
 use quokka_core::Json;
 use quokka_platform::access::Right;
+use quokka_views::Reads;
 use quokka_views::collection::documents::{type_of, view_of};
 use quokka_views::offload::offload;
 use quokka_views::query::compile::min_syntax;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A client that half-closes its connection still gets the result of a scan that ends this soon.
+/// A client that half-closes its connection still gets the result of a query that ends this soon.
 const WATCHED_AFTER: Duration = Duration::from_secs(1);
 
 /// `GET /v1/views/{view}` and `GET /v1/views/{view}/{key}`.
@@ -116,11 +117,11 @@ async fn query(context: Context<'_>, view: &str, text: &QueryText, media: Media)
         let epoch = app.views.epoch();
         let (generation, parameters) = page::prepare(app, access, view, text).await?;
         let page = Page::new(generation.clone(), access, parameters)?;
-        let is_scan = page.selects().any(|select| select.scan_advice().is_some());
+        let may_take_long = page.reads() == Reads::Many;
         let response = tokio::select! {
             biased;
             response = respond(context, page, media) => response,
-            problem = client_left(parts), if is_scan => return Err(problem),
+            problem = client_left(parts), if may_take_long => return Err(problem),
         };
         // The rows of a replaced generation may have been removed before they were read.
         if page::is_replaced(app, &generation) {
@@ -143,9 +144,9 @@ async fn respond(context: Context<'_>, page: Page, media: Media) -> HttpResult {
     Ok(turn.with(uncached(body::response(page.read(context.app).await?))))
 }
 
-/// Returns once the client of a long scan has closed its end of the connection.
+/// Returns once the client of a long query has closed its end of the connection.
 async fn client_left(parts: &Parts) -> Problem {
     sleep(WATCHED_AFTER).await;
     Client::of(parts).watch().left().await;
-    Problem::invalid_request("the connection was closed during the scan")
+    Problem::invalid_request("the connection was closed during the query")
 }

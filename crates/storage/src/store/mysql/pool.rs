@@ -19,6 +19,7 @@ mod other_clients;
 mod output;
 mod reads;
 mod snapshot;
+mod supervision;
 mod table_shares;
 mod write_permits;
 mod writes;
@@ -348,33 +349,6 @@ impl Pool {
         })
     }
 
-    /// Applies the timeout and `abort` to a statement on connection `id`, whose `generation` it
-    /// changes if the connection must not be reused.
-    async fn supervise<T>(
-        &self,
-        id: u32,
-        generation: &mut u64,
-        abort: Option<Abort>,
-        running: impl Future<Output = Result<T, mysql_async::Error>>,
-    ) -> Result<T, Failure> {
-        let give_up = async {
-            let Some(abort) = abort else { return std::future::pending().await };
-            Box::pin(self.wait_for_abort(id, abort)).await;
-            // The kill may still be in flight when the statement ends, and would hit the next one.
-            *generation = NOT_REUSABLE;
-            // Boxed because this recurses. The result is ignored: the outcome of the killed
-            // statement shows whether the kill worked.
-            let kill = format!("KILL QUERY {id}");
-            let _ = Box::pin(self.query(kill.as_bytes())).await;
-            std::future::pending().await
-        };
-        let outcome = tokio::select! {
-            outcome = timeout(self.0.statement_timeout, running) => outcome,
-            never = give_up => never,
-        };
-        self.note_outcome(outcome)
-    }
-
     fn note_outcome<T>(
         &self,
         outcome: Result<Result<T, mysql_async::Error>, Elapsed>,
@@ -389,27 +363,6 @@ impl Pool {
             self.drop_idle();
         } else if mysql_is_full(error) {
             *self.0.full_at.lock() = Some(Instant::now());
-        }
-    }
-
-    /// Waits until the statement on connection `id` should be killed.
-    async fn wait_for_abort(&self, id: u32, abort: Abort) {
-        let every = match abort {
-            Abort::Time(time) => return tokio::time::sleep(time).await,
-            Abort::Locks(every) => every,
-        };
-        let works = |row: &Row| {
-            let state: Option<Vec<u8>> = row.get_opt("State").and_then(Result::ok);
-            let waits =
-                |state: Vec<u8>| state.starts_with(b"Waiting for") && state.ends_with(b"lock");
-            row.get_opt("Id") == Some(Ok(id)) && !state.is_some_and(waits)
-        };
-        loop {
-            tokio::time::sleep(every).await;
-            // MySQL's information_schema.PROCESSLIST fails while any statement has an emoji.
-            if !self.query(b"SHOW PROCESSLIST").await.is_ok_and(|rows| rows.iter().any(works)) {
-                return;
-            }
         }
     }
 

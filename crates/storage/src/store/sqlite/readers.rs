@@ -2,9 +2,11 @@
 
 use super::connection::OpenFile;
 use crate::store::error::StoreError;
+use crate::store::long_reads;
 use parking_lot::Mutex;
 use quokka_platform::task;
 use rusqlite::{Connection, InterruptHandle};
+use scopeguard::ScopeGuard;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,6 +47,23 @@ impl Connections {
 
 pub(super) fn too_slow() -> StoreError {
     StoreError::Unavailable("the statement timed out".into())
+}
+
+/// Waits for a statement on another thread. Interrupts it on timeout, or a [long one](long_reads)
+/// when this future is dropped.
+pub(super) async fn supervise<F: Future>(
+    running: F,
+    statement_timeout: Duration,
+    interrupt: impl FnOnce(),
+) -> Result<F::Output, StoreError> {
+    if long_reads::are_allowed() {
+        let abandoned = scopeguard::guard((), |()| interrupt());
+        let outcome = running.await;
+        ScopeGuard::into_inner(abandoned);
+        return Ok(outcome);
+    }
+    let outcome = tokio::time::timeout(statement_timeout, running).await;
+    outcome.inspect_err(|_| interrupt()).map_err(|_| too_slow())
 }
 
 /// A bounded pool of read connections, opened on first use.
@@ -119,7 +138,7 @@ impl Readers {
         let connections = self.connections.clone();
         let interrupt: Arc<Mutex<Option<InterruptHandle>>> = Arc::default();
         let interrupted = Arc::clone(&interrupt);
-        let mut running = task::run_blocking(move || {
+        let running = task::run_blocking(move || {
             let _permit = permit;
             let file = connections.take()?;
             *interrupted.lock() = Some(file.connection.get_interrupt_handle());
@@ -130,16 +149,12 @@ impl Readers {
             }
             outcome
         });
-        match tokio::time::timeout(self.statement_timeout, &mut running).await {
-            Ok(ended) => {
-                ended.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string())))
+        let stop = || {
+            if let Some(handle) = interrupt.lock().take() {
+                handle.interrupt();
             }
-            Err(_) => {
-                if let Some(handle) = interrupt.lock().take() {
-                    handle.interrupt();
-                }
-                Err(too_slow())
-            }
-        }
+        };
+        let ended = supervise(running, self.statement_timeout, stop).await?;
+        ended.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string())))
     }
 }

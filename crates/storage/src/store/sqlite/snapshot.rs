@@ -5,7 +5,7 @@
 
 use super::connection::OpenFile;
 use super::queries::{many, take_snapshot};
-use super::readers::{Connections, too_slow};
+use super::readers::{Connections, supervise, too_slow};
 use super::rows::texts;
 use super::writer::parameters;
 use crate::store::{Cells, Selected, Snapshot, Sql, StoreError};
@@ -136,10 +136,8 @@ impl Snapshot for SqliteSnapshot {
             let file = transaction.as_ref()?.file.as_ref()?;
             Some(select_each(&file.connection, &statements, bytes_max))
         });
-        let Ok(outcome) = timeout(self.statement_timeout, running).await else {
-            self.interrupt.interrupt();
-            return Err(too_slow());
-        };
+        let outcome =
+            supervise(running, self.statement_timeout, || self.interrupt.interrupt()).await?;
         let Some(selected) = outcome.map_err(unavailable)? else {
             self.was_ended = true;
             return Err(unavailable("an erasure has ended the snapshot"));

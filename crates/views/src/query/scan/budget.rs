@@ -4,11 +4,17 @@ use crate::query::fields::Fields;
 use crate::query::slots::QuerySlot;
 use crate::sink::SinkError;
 use quokka_engine::partition::Partitions;
+use quokka_storage::store::long_reads;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
+use tokio::time::timeout;
 
 /// The largest limit on the rows of a scan, which no collection reaches.
 const ROWS_MAX: usize = 1_000_000_000;
+/// How often the budget is checked while a sink does the work.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// A sink gets this many such intervals, so that a low limit for scans does not affect indexes.
+const CHECKS_MIN: u32 = 6;
 
 /// The settings that limit scans.
 #[derive(Debug, Clone, Copy)]
@@ -21,7 +27,7 @@ pub struct ScanLimits {
 
 impl Default for ScanLimits {
     fn default() -> ScanLimits {
-        ScanLimits { timeout: Duration::from_secs(120), rows_max: ROWS_MAX }
+        ScanLimits { timeout: Duration::from_secs(300), rows_max: ROWS_MAX }
     }
 }
 
@@ -71,6 +77,25 @@ impl Budget {
         self.spent.get().is_some()
     }
 
+    /// Runs a read in which the sink may examine any number of rows, until the budget is spent.
+    pub(crate) async fn limit<T>(
+        &self,
+        read: impl Future<Output = Result<T, SinkError>>,
+        refusal: impl FnOnce() -> SinkError,
+    ) -> Result<T, SinkError> {
+        let mut read = Box::pin(long_reads::allow(read));
+        for checks in 1.. {
+            // The last interval lets a scan that is part of the read end its page.
+            let is_last = self.is_spent() && checks >= CHECKS_MIN;
+            match timeout(CHECK_EVERY, &mut read).await {
+                Ok(outcome) => return outcome,
+                Err(_) if is_last => break,
+                Err(_) => {}
+            }
+        }
+        Err(refusal())
+    }
+
     /// The error of a scan that needs all its candidates, and has stopped.
     pub(crate) fn incomplete(&self, fields: &Fields, advice: &str) -> SinkError {
         self.refusal("to count, sort or aggregate", fields, advice, SinkError::OverBudget)
@@ -98,6 +123,27 @@ impl Budget {
                 return SinkError::Busy(reason);
             }
         };
-        error(format!("{purpose}, this query would scan {excess}: {advice}"))
+        error(format!("{purpose}, this query would scan {excess}: {advice}; or raise that setting"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sink_is_stopped_only_after_the_timeout_and_some_seconds() {
+        let hour = Duration::from_secs(3600);
+        for (timeout, seconds, is_answered) in
+            [(hour, 60, true), (Duration::ZERO, 5, true), (Duration::ZERO, 7, false)]
+        {
+            let budget = Budget::new(ScanLimits { timeout, ..ScanLimits::default() }, None, None);
+            let read = async {
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                Ok(())
+            };
+            let outcome = budget.limit(read, || SinkError::new("stopped")).await;
+            assert_eq!(outcome.is_ok(), is_answered, "{timeout:?}, {seconds} s");
+        }
     }
 }

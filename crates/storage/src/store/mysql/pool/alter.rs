@@ -1,8 +1,8 @@
 //! Connections for `ALTER TABLE`, behind which all other statements on the table queue while it
 //! waits for its lock.
 
+use super::supervision::Activity;
 use super::{Borrowed, Failure, NOT_REUSABLE, Pool};
-use mysql_async::Row;
 use mysql_async::prelude::Queryable;
 use tokio::time::{sleep, timeout};
 
@@ -41,14 +41,9 @@ impl Pool {
 
     /// Waits until connection `id` is gone or idle, so that its response must have been lost.
     async fn until_idle(&self, id: u32) {
-        let is_running = |row: &Row| {
-            let command: Option<Vec<u8>> = row.get_opt("Command").and_then(Result::ok);
-            row.get_opt("Id") == Some(Ok(id)) && command.is_some_and(|it| it == b"Query")
-        };
         loop {
             sleep(self.0.statement_timeout).await;
-            let listed = self.query(b"SHOW PROCESSLIST").await;
-            if listed.is_ok_and(|rows| !rows.iter().any(is_running)) {
+            if self.activity(id).await == Some(Activity::Idle) {
                 // The response may be on its way.
                 return sleep(self.0.statement_timeout).await;
             }

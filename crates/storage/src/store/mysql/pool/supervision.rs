@@ -1,0 +1,116 @@
+//! Limits the time of a running statement, and asks the server to stop one that nobody waits for.
+
+use super::{Abort, Failure, NOT_REUSABLE, Pool};
+use crate::store::long_reads;
+use mysql_async::Row;
+use quokka_platform::task;
+use scopeguard::ScopeGuard;
+use std::future::pending;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// What a connection is doing, according to its server.
+#[derive(PartialEq, Eq)]
+pub(super) enum Activity {
+    Working,
+    WaitingForLock,
+    /// It runs no statement, or is gone.
+    Idle,
+}
+
+impl Pool {
+    /// Applies the timeout and `abort` to a statement on connection `id`, whose `generation` it
+    /// changes if the connection must not be reused.
+    pub(super) async fn supervise<T>(
+        &self,
+        id: u32,
+        generation: &mut u64,
+        mut abort: Option<Abort>,
+        running: impl Future<Output = Result<T, mysql_async::Error>>,
+    ) -> Result<T, Failure> {
+        let mut running = pin!(running);
+        if let Some(Abort::Time(interval)) = abort
+            && long_reads::are_allowed()
+        {
+            match Box::pin(self.while_working(id, interval, running.as_mut())).await {
+                Some(outcome) => return self.note_outcome(Ok(outcome)),
+                None => abort = Some(Abort::Time(Duration::ZERO)),
+            }
+        }
+        let give_up = async {
+            match abort {
+                None => return pending().await,
+                Some(Abort::Time(time)) => sleep(time).await,
+                Some(Abort::Locks(interval)) => Box::pin(self.until_stalled(id, interval)).await,
+            }
+            // The kill may still be in flight when the statement ends, and would hit the next one.
+            *generation = NOT_REUSABLE;
+            // Boxed because this recurses.
+            Box::pin(self.kill_query(id)).await;
+            pending().await
+        };
+        let outcome = tokio::select! {
+            outcome = timeout(self.0.statement_timeout, running) => outcome,
+            never = give_up => never,
+        };
+        self.note_outcome(outcome)
+    }
+
+    /// Waits for a statement as long as the server works on it. Kills it if this future is dropped.
+    async fn while_working<F: Future>(
+        &self,
+        id: u32,
+        interval: Duration,
+        running: F,
+    ) -> Option<F::Output> {
+        let abandoned = scopeguard::guard(self, |pool| pool.kill_in_background(id));
+        let outcome = tokio::select! {
+            biased;
+            outcome = running => Some(outcome),
+            () = self.until_stalled(id, interval) => None,
+        };
+        ScopeGuard::into_inner(abandoned);
+        outcome
+    }
+
+    /// Polls until the server does not confirm that it works on the statement of a connection.
+    async fn until_stalled(&self, id: u32, interval: Duration) {
+        loop {
+            sleep(interval).await;
+            if self.activity(id).await != Some(Activity::Working) {
+                return;
+            }
+        }
+    }
+
+    /// Returns `None` if the server does not respond.
+    pub(super) async fn activity(&self, id: u32) -> Option<Activity> {
+        // MySQL's information_schema.PROCESSLIST fails while any statement has an emoji.
+        let rows = self.query(b"SHOW PROCESSLIST").await.ok()?;
+        let is_own = |row: &&Row| row.get_opt("Id") == Some(Ok(id));
+        let Some(row) = rows.iter().find(is_own) else { return Some(Activity::Idle) };
+        let text = |column: &str| row.get_opt::<Vec<u8>, _>(column).and_then(Result::ok);
+        let state = text("State").unwrap_or_default();
+        Some(if text("Command").is_none_or(|command| command != b"Query") {
+            Activity::Idle
+        } else if state.starts_with(b"Waiting for") && state.ends_with(b"lock") {
+            Activity::WaitingForLock
+        } else {
+            Activity::Working
+        })
+    }
+
+    /// The result is ignored: the outcome of the killed statement shows whether it worked.
+    async fn kill_query(&self, id: u32) {
+        let _ = self.query(format!("KILL QUERY {id}").as_bytes()).await;
+    }
+
+    fn kill_in_background(&self, id: u32) {
+        // Without a runtime the process is exiting.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let pool = self.clone();
+            task::spawn_on(&runtime, async move { pool.kill_query(id).await });
+        }
+    }
+}
