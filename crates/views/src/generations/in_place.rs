@@ -9,17 +9,20 @@ use crate::catalog::{Generation, GenerationStatus, newest};
 use crate::code::module::Module;
 use crate::definition::Definition;
 use crate::sink::database::Database;
+use crate::updating::updater::{known_heads, types_of};
 use crate::views::Views;
 use quokka_core::EntityType;
 use quokka_storage::store::{Alteration, StoreError};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-/// How often to try while a dump or a long query holds the table, and the pause after each time.
-/// Each attempt holds up the view for a second.
-const ATTEMPTS_MAX: usize = 3;
-const PAUSE: Duration = Duration::from_secs(3);
+/// The fewest attempts while a dump or a long query holds the table, and the shortest pause. Each
+/// attempt holds up the view for a second.
+const ATTEMPTS_MIN: usize = 3;
+const PAUSE_MIN: Duration = Duration::from_secs(3);
+/// About how many documents a rebuild copies in a second.
+const REBUILD_RATE: u64 = 10_000;
 
 impl Views {
     /// Earlier versions know neither spare columns nor added indexes.
@@ -67,7 +70,8 @@ impl Views {
         };
         let definition = Arc::new(definition);
         let store = self.0.parts.store.clone();
-        add_indexes(&Database::new(store, view, current.number, definition.clone())).await?;
+        let table = Database::new(store, view, current.number, definition.clone());
+        retry_while_locked(|| table.add_indexes(), self.wait_max(&definition)).await?;
         // The code may have changed again meanwhile.
         if newest(&self.generations_now(view).await?).is_none_or(|it| it.number != next.number) {
             return Ok(false);
@@ -85,18 +89,51 @@ impl Views {
         self.0.refresh_now.notify_one();
         Ok(true)
     }
+
+    /// How long it pays to wait for the table: as long as a rebuild may take, or else a scan.
+    fn wait_max(&self, definition: &Definition) -> Duration {
+        let heads = known_heads(&self.0.parts.tail, &types_of(definition));
+        let events: u64 = heads.iter().map(|(_, head)| head).sum();
+        Duration::from_secs(events / REBUILD_RATE).min(self.0.parts.scan_limits.timeout)
+    }
 }
 
 fn current_of(known: &[Generation]) -> Option<&Generation> {
     known.iter().find(|it| it.status == GenerationStatus::Current)
 }
 
-async fn add_indexes(table: &Database) -> Result<(), StoreError> {
-    for _ in 0..ATTEMPTS_MAX {
-        match table.add_indexes().await? {
-            Alteration::Done => return Ok(()),
-            Alteration::Locked => sleep(PAUSE).await,
+async fn retry_while_locked<F: Future<Output = Result<Alteration, StoreError>>>(
+    alter: impl Fn() -> F,
+    wait_max: Duration,
+) -> Result<(), StoreError> {
+    let began = Instant::now();
+    let mut attempts = 0;
+    while alter().await? == Alteration::Locked {
+        attempts += 1;
+        if attempts >= ATTEMPTS_MIN && began.elapsed() >= wait_max {
+            let reason = "a backup or a long query is using the table";
+            return Err(StoreError::Unavailable(reason.into()));
+        }
+        sleep(PAUSE_MIN.max(began.elapsed() / 4)).await;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_table_is_worth_waiting_for() {
+        for (locked_for, wait_max, is_added) in
+            [(5, 0, true), (7, 0, false), (190, 200, true), (300, 200, false)]
+        {
+            let free_at = Instant::now() + Duration::from_secs(locked_for);
+            let alter = || async move {
+                Ok(if Instant::now() < free_at { Alteration::Locked } else { Alteration::Done })
+            };
+            let outcome = retry_while_locked(alter, Duration::from_secs(wait_max)).await;
+            assert_eq!(outcome.is_ok(), is_added, "locked for {locked_for} s of {wait_max}");
         }
     }
-    Err(StoreError::Unavailable("a backup or a long query is using the table".into()))
 }
