@@ -9,6 +9,7 @@ use mysql_async::prelude::Queryable;
 crate::store::on_both_servers! { database:
     indexes_are_added_in_place_and_find_what_a_scan_found
     a_table_that_cannot_be_altered_is_rebuilt
+    a_view_is_building_from_its_reload_until_it_has_the_index
 }
 
 const STATE: &str = "export const state = { properties: { n: { type: 'integer' }, \
@@ -100,4 +101,16 @@ async fn a_table_that_cannot_be_altered_is_rebuilt(database: Database) {
     assert_eq!(add_indexes(&node, &code, "['n']", "n=1").await, 2);
     assert_eq!(ids(&node.pages("entities/item?n=1").await), ["i1"]);
     until("the cause is logged", async || server.log().contains("cannot add an index")).await;
+}
+
+async fn a_view_is_building_from_its_reload_until_it_has_the_index(database: Database) {
+    let (db, code) = (TestDb::Server(database), items(&indexed("")));
+    let server = code.on(&db).start();
+    let node = Api::at(&server.base);
+    node.put_items((0..5).map(|n| (format!("i{n}"), json!({"n": n})))).await;
+    code.write("entities/item.js", &collection(&indexed("['n']")));
+    has(&node.reload().await, 200, "");
+    node.caught_up().await;
+    let found = node.get("entities/item?n=1").await;
+    assert!(found.status == 200 && !found.body.contains("scanned"), "{}", found.body);
 }

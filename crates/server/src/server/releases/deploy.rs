@@ -22,8 +22,6 @@ use std::time::Duration;
 
 /// How long a node may take to load a draft, and to confirm that it serves a release.
 const LOAD_WITHIN: Duration = Duration::from_secs(10);
-/// How long a node that has switched waits until its views show that.
-const VIEWS_WITHIN: Duration = Duration::from_secs(3);
 /// How often a change is tried if other nodes make theirs first.
 const ATTEMPTS_MAX: usize = 5;
 
@@ -215,7 +213,7 @@ impl Serving {
     pub(super) async fn follow_now(&self) -> Result<(), CodeError> {
         self.partitions().log().refresh_catalog().await?;
         Box::pin(self.catch_up()).await?;
-        self.parts.views.wait_until_ready(VIEWS_WITHIN).await;
+        self.wait_for_views().await;
         Ok(())
     }
 }

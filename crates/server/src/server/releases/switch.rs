@@ -26,6 +26,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How long a node that has switched waits until its views show that.
+const VIEWS_WITHIN: Duration = Duration::from_secs(3);
 /// How long the handler processes of a draft are kept. If it is activated later, it is loaded
 /// again.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
@@ -304,6 +306,7 @@ impl Serving {
             self.refuse_reload().await?;
         }
         let mut warnings = served?;
+        self.wait_for_views().await;
         warnings.extend(self.pending_warnings().await);
         self.parts.tasks.retry_stuck().await;
         let handlers = self.partitions().handlers();
@@ -312,6 +315,11 @@ impl Serving {
             Vec::from_iter(with_code.map(|(name, code)| (name.clone(), code.version().clone())));
         tracing::info!(entity_types = versions.len(), "handlers reloaded");
         Ok((versions, warnings))
+    }
+
+    /// Waits until the status of the views shows the code that is served, and its rebuilds.
+    pub(super) async fn wait_for_views(&self) {
+        self.parts.views.wait_until_ready(VIEWS_WITHIN).await;
     }
 
     async fn refuse_reload(&self) -> Result<(), CodeError> {
