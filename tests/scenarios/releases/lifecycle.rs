@@ -133,6 +133,23 @@ async fn a_refused_deploy_changes_nothing_and_says_why() {
 }
 
 #[tokio::test]
+async fn a_check_of_all_documents_reports_each_type() {
+    let db = TestDb::sqlite().unwrap();
+    let server = without_files(&db).start();
+    let node = Api::at(&server.base);
+    let types = |exports| json!({"shop.js": shop(1, exports), "stall.js": shop(1, exports)});
+    has(&node.deploy_types(types(""), &[]).await, 200, "");
+    for entity in ["shop/a", "shop/b", "stall/a", "stall/b"] {
+        node.ok(&format!("{entity}/price"), Value::Null).await;
+    }
+    let unique = types("export const unique = { price: (state) => state.price };");
+    let refused = node.deploy(json!({"entities": unique, "documents": true})).await;
+    for name in ["shop", "stall"] {
+        has(&refused, 422, &format!("{name}/b: it has the same price as a"));
+    }
+}
+
+#[tokio::test]
 async fn a_deploy_succeeds_only_if_its_views_are_rebuilt() {
     let (db, code) = (TestDb::sqlite().unwrap(), version(1));
     let server = without_files(&db).start();

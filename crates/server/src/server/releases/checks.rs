@@ -1,7 +1,7 @@
 //! The checks of a deploy that compare new code with the served code and the stored data. They
 //! change nothing.
 
-use super::error::CodeError;
+use super::error::{CodeError, in_file_of};
 use super::loader::Code;
 use super::shared_checks;
 use super::shared_checks::Finding;
@@ -9,8 +9,8 @@ use super::switch::Serving;
 use crate::server::code::refuse_imports;
 use crate::server::retention;
 use quokka_core::EntityType;
+use quokka_engine::rules::Checked;
 use quokka_engine::rules::dry_run::{self, ExpiryTrial};
-use quokka_engine::rules::{Checked, RulesError};
 use quokka_engine::tasks::{Unrunnable, unrunnable};
 use quokka_server_http::releases::{Override, ReleaseRequest};
 use quokka_storage::store::OpenError;
@@ -162,16 +162,16 @@ impl Serving {
 
     async fn check_documents(&self, code: &Code, tables: &[EntityType]) -> Result<(), CodeError> {
         let (store, log) = (&*self.parts.loader.store, self.partitions().log());
+        let mut errors = Vec::new();
         for (name, handlers) in code.handlers.iter().filter(|(name, _)| tables.contains(name)) {
             let dry_run::Report { documents, misfits, named, .. } =
                 dry_run::on_all(store, log, &**handlers).await?;
             if misfits > 0 {
                 let named = named.iter().map(|(id, reason)| format!("{name}/{id}: {reason}"));
                 let total = format!("{misfits} of {documents} documents are invalid");
-                let refused = RulesError::Refused(name.clone(), named.chain([total]).collect());
-                return Err(CodeError::of_rules(refused, &code.handlers, DIRECTORY));
+                errors.extend(in_file_of(Some(&**handlers), DIRECTORY, named.chain([total])));
             }
         }
-        Ok(())
+        if errors.is_empty() { Ok(()) } else { Err(CodeError::Refused(errors)) }
     }
 }

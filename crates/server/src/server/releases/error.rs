@@ -3,8 +3,8 @@
 use crate::server::code::in_directory;
 use crate::server::error::ServeError;
 use quokka_engine::rules::RulesError;
-use quokka_handler::HandlerSet;
 use quokka_handler::js::{self, LoadError};
+use quokka_handler::{HandlerSet, Handlers};
 use quokka_server_http::{HandlerError, ReloadError};
 use quokka_storage::store::{OpenError, StoreError};
 use std::path::PathBuf;
@@ -32,6 +32,18 @@ fn with_file(HandlerError { file, message, .. }: &HandlerError) -> String {
     file.as_ref().map_or_else(|| message.clone(), |file| format!("{file}: {message}"))
 }
 
+/// Errors that name the file of a type, if it has one.
+pub(super) fn in_file_of(
+    code: Option<&dyn Handlers>,
+    directory: &str,
+    messages: impl IntoIterator<Item = String>,
+) -> Vec<HandlerError> {
+    let source = code.and_then(|code| code.module_source());
+    let file = source.map(|(file, _)| format!("{directory}{file}"));
+    let named = |message| HandlerError { file: file.clone(), line: None, message };
+    messages.into_iter().map(named).collect()
+}
+
 impl CodeError {
     pub(crate) fn refused(messages: impl IntoIterator<Item = String>) -> CodeError {
         let error = |message| HandlerError { file: None, line: None, message };
@@ -47,10 +59,8 @@ impl CodeError {
     pub(crate) fn of_rules(error: RulesError, handlers: &HandlerSet, directory: &str) -> CodeError {
         match error {
             RulesError::Refused(entity_type, reasons) => {
-                let source = handlers.get(&entity_type).and_then(|code| code.module_source());
-                let file = source.map(|(file, _)| format!("{directory}{file}"));
-                let named = |message| HandlerError { file: file.clone(), line: None, message };
-                CodeError::Refused(reasons.into_iter().map(named).collect())
+                let code = handlers.get(&entity_type).map(|code| &**code);
+                CodeError::Refused(in_file_of(code, directory, reasons))
             }
             RulesError::Overtaken => CodeError::Overtaken,
             RulesError::Store(error) => CodeError::Store(error),
