@@ -7,6 +7,10 @@ use quokka_storage::store::{
 use quokka_testing::fixtures::{event, options, partition, store};
 use std::time::Duration;
 
+/// A statement that keeps its read transaction open until it is interrupted.
+const ENDLESS: &str = "WITH RECURSIVE n(i) AS \
+    (SELECT COUNT(*) FROM account UNION ALL SELECT i + 1 FROM n) SELECT COUNT(*) FROM n";
+
 /// A file in a directory that does not exist yet.
 pub struct File {
     url: String,
@@ -124,9 +128,7 @@ async fn a_long_read_outlasts_the_statement_timeout_and_ends_with_its_caller() {
     drop(store(file.url()).await);
     let statement_timeout = Duration::from_secs(1);
     let store = open(&Options { statement_timeout, ..options(file.url()) }).await.unwrap();
-    let endless =
-        "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT COUNT(*) FROM n";
-    let read = long_reads::allow(store.select(Sql::plain(endless), 1));
+    let read = long_reads::allow(store.select(Sql::plain(ENDLESS), 1));
     let outcome = tokio::time::timeout(2 * statement_timeout, read).await;
     assert!(outcome.is_err(), "{outcome:?}");
     super::until("the connection is free", async || store.connections().0 == 0).await;
@@ -184,4 +186,23 @@ async fn emptying_the_journal_ends_a_snapshot_that_stays_open() {
     reader.empty_journal().await.unwrap();
     assert!(snapshot.select(count(), usize::MAX).await.is_err());
     assert!(snapshot.can_start_over());
+}
+
+#[tokio::test]
+async fn emptying_the_journal_interrupts_long_reads() {
+    let file = File::fresh().unwrap();
+    let writer = store(file.url()).await;
+    let statement_timeout = Duration::from_secs(4);
+    let reader = open(&Options { statement_timeout, ..options(file.url()) }).await.unwrap();
+    let first = vec![Sql::plain("SELECT COUNT(*) FROM account")];
+    writer.append(&partition(7), &[event(1, "a", 1, "k")], Timing::Untimed).await.unwrap();
+    let (mut snapshot, _) = reader.begin_snapshot(first, usize::MAX).await.unwrap();
+    let (alone, in_snapshot, emptied) = tokio::join!(
+        long_reads::allow(reader.select(Sql::plain(ENDLESS), 1)),
+        long_reads::allow(snapshot.select(vec![Sql::plain(ENDLESS)], 1)),
+        reader.empty_journal(),
+    );
+    emptied.unwrap();
+    assert!(alone.unwrap_err().to_string().contains("an erasure has ended the read"));
+    assert!(in_snapshot.is_err() && snapshot.can_start_over());
 }

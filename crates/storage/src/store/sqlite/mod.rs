@@ -17,6 +17,7 @@ mod readers;
 mod rows;
 mod snapshot;
 mod store;
+mod supervision;
 mod tasks;
 mod writer;
 

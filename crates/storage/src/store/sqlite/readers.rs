@@ -1,12 +1,11 @@
 //! The pool of read connections, which run on blocking threads.
 
 use super::connection::OpenFile;
+use super::supervision::{Stopped, Supervisor};
 use crate::store::error::StoreError;
-use crate::store::long_reads;
 use parking_lot::Mutex;
 use quokka_platform::task;
 use rusqlite::{Connection, InterruptHandle};
-use scopeguard::ScopeGuard;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,42 +44,17 @@ impl Connections {
     }
 }
 
-pub(super) fn too_slow() -> StoreError {
-    StoreError::Unavailable("the statement timed out".into())
-}
-
-/// Waits for a statement on another thread. Interrupts it on timeout, or a [long one](long_reads)
-/// when this future is dropped.
-pub(super) async fn supervise<F: Future>(
-    running: F,
-    statement_timeout: Duration,
-    interrupt: impl FnOnce(),
-) -> Result<F::Output, StoreError> {
-    if long_reads::are_allowed() {
-        let abandoned = scopeguard::guard((), |()| interrupt());
-        let outcome = running.await;
-        ScopeGuard::into_inner(abandoned);
-        return Ok(outcome);
-    }
-    let outcome = tokio::time::timeout(statement_timeout, running).await;
-    outcome.inspect_err(|_| interrupt()).map_err(|_| too_slow())
-}
-
 /// A bounded pool of read connections, opened on first use.
 pub(super) struct Readers {
     connections: Connections,
     permits: Arc<Semaphore>,
     size: usize,
-    statement_timeout: Duration,
+    supervisor: Supervisor,
 }
 
 impl Readers {
-    pub(super) fn new(
-        connections: Connections,
-        size: usize,
-        statement_timeout: Duration,
-    ) -> Readers {
-        Readers { connections, permits: Arc::new(Semaphore::new(size)), size, statement_timeout }
+    pub(super) fn new(connections: Connections, size: usize, supervisor: Supervisor) -> Readers {
+        Readers { connections, permits: Arc::new(Semaphore::new(size)), size, supervisor }
     }
 
     /// The number of connections in use, and their limit.
@@ -131,10 +105,9 @@ impl Readers {
         &self,
         read: impl FnOnce(&Connection) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let permit =
-            tokio::time::timeout(self.statement_timeout, Arc::clone(&self.permits).acquire_owned())
-                .await;
-        let Ok(Ok(permit)) = permit else { return Err(too_slow()) };
+        let waiting = Arc::clone(&self.permits).acquire_owned();
+        let permit = tokio::time::timeout(self.supervisor.statement_timeout, waiting).await;
+        let Ok(Ok(permit)) = permit else { return Err(Stopped::Timeout.into()) };
         let connections = self.connections.clone();
         let interrupt: Arc<Mutex<Option<InterruptHandle>>> = Arc::default();
         let interrupted = Arc::clone(&interrupt);
@@ -154,7 +127,7 @@ impl Readers {
                 handle.interrupt();
             }
         };
-        let ended = supervise(running, self.statement_timeout, stop).await?;
+        let ended = self.supervisor.supervise(running, stop).await?;
         ended.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string())))
     }
 }

@@ -5,8 +5,9 @@
 
 use super::connection::OpenFile;
 use super::queries::{many, take_snapshot};
-use super::readers::{Connections, supervise, too_slow};
+use super::readers::Connections;
 use super::rows::texts;
+use super::supervision::{Stopped, Supervisor};
 use super::writer::parameters;
 use crate::store::{Cells, Selected, Snapshot, Sql, StoreError};
 use async_trait::async_trait;
@@ -27,7 +28,7 @@ pub(super) struct OpenSnapshots {
     permits: Arc<Semaphore>,
     size: usize,
     open: Mutex<Vec<Weak<Slot>>>,
-    statement_timeout: Duration,
+    supervisor: Supervisor,
 }
 
 struct Transaction {
@@ -40,7 +41,7 @@ struct Transaction {
 struct SqliteSnapshot {
     slot: Arc<Slot>,
     interrupt: InterruptHandle,
-    statement_timeout: Duration,
+    supervisor: Supervisor,
     /// Whether a statement has failed or was abandoned.
     has_failed: bool,
     /// Whether a statement found that an erasure had ended it.
@@ -51,16 +52,16 @@ impl OpenSnapshots {
     pub(super) fn new(
         connections: Connections,
         size: usize,
-        statement_timeout: Duration,
+        supervisor: Supervisor,
     ) -> OpenSnapshots {
         let permits = Arc::new(Semaphore::new(size));
-        OpenSnapshots { connections, permits, size, open: Mutex::default(), statement_timeout }
+        OpenSnapshots { connections, permits, size, open: Mutex::default(), supervisor }
     }
 
     pub(super) async fn begin(&self) -> Result<Box<dyn Snapshot>, StoreError> {
-        let statement_timeout = self.statement_timeout;
-        let permit = timeout(statement_timeout, Arc::clone(&self.permits).acquire_owned()).await;
-        let Ok(Ok(permit)) = permit else { return Err(too_slow()) };
+        let waiting = Arc::clone(&self.permits).acquire_owned();
+        let permit = timeout(self.supervisor.statement_timeout, waiting).await;
+        let Ok(Ok(permit)) = permit else { return Err(Stopped::Timeout.into()) };
         let connections = self.connections.clone();
         let beginning = task::run_blocking(move || {
             let file = connections.take()?;
@@ -78,7 +79,7 @@ impl OpenSnapshots {
         let snapshot = SqliteSnapshot {
             slot,
             interrupt,
-            statement_timeout,
+            supervisor: self.supervisor.clone(),
             has_failed: false,
             was_ended: false,
         };
@@ -136,12 +137,13 @@ impl Snapshot for SqliteSnapshot {
             let file = transaction.as_ref()?.file.as_ref()?;
             Some(select_each(&file.connection, &statements, bytes_max))
         });
-        let outcome =
-            supervise(running, self.statement_timeout, || self.interrupt.interrupt()).await?;
-        let Some(selected) = outcome.map_err(unavailable)? else {
-            self.was_ended = true;
-            return Err(unavailable("an erasure has ended the snapshot"));
+        let outcome = match self.supervisor.supervise(running, || self.interrupt.interrupt()).await
+        {
+            Ok(ended) => ended.map_err(unavailable)?.ok_or(Stopped::Erasure),
+            Err(stopped) => Err(stopped),
         };
+        self.was_ended = matches!(outcome, Err(Stopped::Erasure));
+        let selected = outcome?;
         self.has_failed = selected.is_err();
         selected
     }

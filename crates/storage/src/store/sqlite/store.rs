@@ -8,6 +8,7 @@ use super::queries::{
 use super::readers::{Connections, Readers};
 use super::rows::{SELECT_HEAD, SELECT_POSITION, cells, select_event};
 use super::snapshot::{OpenSnapshots, select_each};
+use super::supervision::Supervisor;
 use super::writer::{Part, Writer};
 use crate::store::error::{AppendError, OpenError, StoreError};
 use crate::store::events::{event_weight, without_chains};
@@ -46,6 +47,7 @@ pub(crate) struct SqliteStore {
     writer: Writer,
     readers: Readers,
     snapshots: OpenSnapshots,
+    supervisor: Supervisor,
     shards: ShardCount,
     identity: LogIdentity,
     statement_timeout: Duration,
@@ -81,13 +83,15 @@ impl SqliteStore {
             let identity = identify(&path, shards, busy_timeout)?;
             let writer = Writer::start(connection::OpenFile::open(&path, busy_timeout)?)?;
             let connections = Connections::new(path.clone(), statement_timeout);
-            let readers = Readers::new(connections.clone(), readers, statement_timeout);
-            let snapshots = OpenSnapshots::new(connections, snapshots, statement_timeout);
+            let supervisor = Supervisor::new(statement_timeout);
+            let readers = Readers::new(connections.clone(), readers, supervisor.clone());
+            let snapshots = OpenSnapshots::new(connections, snapshots, supervisor.clone());
             Ok(SqliteStore {
                 path,
                 writer,
                 readers,
                 snapshots,
+                supervisor,
                 shards,
                 identity,
                 statement_timeout,
@@ -562,7 +566,8 @@ impl SqlStore for SqliteStore {
         if empty(quarter * 3).await.is_ok() {
             return Ok(());
         }
-        // A long download, or scans that overlap, would keep erased data in the journal.
+        // A long download or aggregate, or scans that overlap, would keep erased data in the journal.
+        let _stopped = self.supervisor.stop_long_reads();
         let _paused = self.snapshots.end_all(quarter).await;
         empty(quarter).await
     }
