@@ -46,16 +46,19 @@ use cells::read_cell;
 use pagination::CursorKey;
 use quokka_core::{EntityType, Partition, ShardId};
 use quokka_storage::store::table::{name, number, text};
-use quokka_storage::store::{Cells, Dialect, Sql, SqlStore, StoreError};
+use quokka_storage::store::{Cells, Dialect, Sql, SqlStore, StoreError, long_reads};
 use sea_query::extension::mysql::{IndexHintScope, MySqlSelectStatementExt as _};
 use sea_query::{
     Condition, Expr, ExprTrait, OnConflict, Order, Query as Statement, SelectStatement,
 };
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The most bytes of rows that are read at once.
 const READ_BYTES_MAX: usize = 16 << 20;
+/// The time limit of a statement that verifies whole tables.
+const VERIFY_TIME_MAX: Duration = Duration::from_secs(3600);
 /// How many offsets one statement writes.
 const OFFSETS_MAX: usize = 500;
 /// The internal columns of a table.
@@ -477,6 +480,13 @@ impl Sink for Database {
 }
 
 impl Database {
+    /// Runs a statement that verifies whole tables, and returns few rows.
+    async fn select_from_whole_tables(&self, select: Sql) -> Result<Vec<Cells>, StoreError> {
+        let rows = long_reads::allow(self.store.select(select, usize::MAX));
+        let too_slow = |_| StoreError::Unavailable("verifying a table took over an hour".into());
+        tokio::time::timeout(VERIFY_TIME_MAX, rows).await.map_err(too_slow)?
+    }
+
     fn quoted(&self, column: &str) -> String {
         if self.store.dialect() == Dialect::Sqlite {
             format!("\"{column}\"")

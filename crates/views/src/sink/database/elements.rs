@@ -14,7 +14,7 @@ use crate::sink::query::{Index, Query};
 use crate::sink::{Fetch, Sink, SinkError};
 use quokka_core::ids::ENTITY_ID_LIMIT;
 use quokka_storage::store::table::{name, text};
-use quokka_storage::store::{Cells, Dialect, Sql, long_reads};
+use quokka_storage::store::{Cells, Dialect, Sql};
 use sea_query::{
     ColumnDef, Expr, ExprTrait, OnConflict, Query as Statement, Table, Value as SqlValue,
 };
@@ -112,7 +112,7 @@ impl Database {
             self.table,
             self.quoted(KEY)
         ));
-        let rows = long_reads::allow(self.store.select(select, usize::MAX)).await?;
+        let rows = self.select_from_whole_tables(select).await?;
         let count = rows.concat().pop().flatten();
         count.and_then(|count| count.parse().ok()).ok_or_else(|| self.unreadable())
     }

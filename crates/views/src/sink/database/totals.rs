@@ -13,7 +13,7 @@ use crate::sink::SinkError;
 use crate::sink::query::{Aggregate, Field, GroupQuery};
 use quokka_core::EntityType;
 use quokka_storage::store::table::name;
-use quokka_storage::store::{Dialect, Sql, StoreError, long_reads};
+use quokka_storage::store::{Dialect, Sql, StoreError};
 use sea_query::{ColumnDef, Index, Table, Value as SqlValue};
 
 /// Identifies a group. The grouping columns cannot be the key, because they may be null.
@@ -268,8 +268,7 @@ impl Database {
     pub(super) async fn compare_totals(&self) -> Result<Vec<String>, StoreError> {
         let mut differences = Vec::new();
         for (number, total) in self.totals.iter().enumerate() {
-            let select = self.store.select(self.count_wrong_groups(total), usize::MAX);
-            let found = long_reads::allow(select).await?;
+            let found = self.select_from_whole_tables(self.count_wrong_groups(total)).await?;
             if let Some(count) = found.into_iter().flatten().flatten().find(|count| count != "0") {
                 differences
                     .push(format!("totals[{number}] differs from the rows; groups: {count}"));
