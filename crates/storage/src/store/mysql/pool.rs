@@ -117,7 +117,7 @@ fn lock_wait(statement_timeout: Duration) -> u64 {
 /// When the server is asked to abort a statement.
 #[derive(Clone, Copy)]
 pub(super) enum Abort {
-    /// After it has run for this long.
+    /// After it has run for this long, unless it is a [long read](crate::store::long_reads).
     Time(Duration),
     /// When a poll at this interval finds it waiting for a table lock. It also times out after
     /// waiting for one second.
@@ -286,7 +286,8 @@ impl Pool {
     }
 
     /// Like [`Pool::query_up_to`], for a statement that may scan many rows. It is killed shortly
-    /// before the timeout, after which no caller would use its result.
+    /// before the timeout, after which no caller would use its result, unless it is a
+    /// [long read](crate::store::long_reads).
     pub(super) async fn select(
         &self,
         statement: &[u8],

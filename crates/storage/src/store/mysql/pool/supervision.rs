@@ -6,9 +6,12 @@ use mysql_async::Row;
 use quokka_platform::task;
 use scopeguard::ScopeGuard;
 use std::future::pending;
-use std::pin::pin;
 use std::time::Duration;
+use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout};
+
+/// How often within the statement timeout the server is asked whether it works on a long read.
+const POLLS_PER_TIMEOUT: u32 = 4;
 
 /// What a connection is doing, according to its server.
 #[derive(PartialEq, Eq)]
@@ -26,17 +29,12 @@ impl Pool {
         &self,
         id: u32,
         generation: &mut u64,
-        mut abort: Option<Abort>,
+        abort: Option<Abort>,
         running: impl Future<Output = Result<T, mysql_async::Error>>,
     ) -> Result<T, Failure> {
-        let mut running = pin!(running);
-        if let Some(Abort::Time(interval)) = abort
-            && long_reads::are_allowed()
-        {
-            match Box::pin(self.while_working(id, interval, running.as_mut())).await {
-                Some(outcome) => return self.note_outcome(Ok(outcome)),
-                None => abort = Some(Abort::Time(Duration::ZERO)),
-            }
+        if matches!(abort, Some(Abort::Time(_))) && long_reads::are_allowed() {
+            let outcome = Box::pin(self.while_working(id, running)).await;
+            return self.note_outcome(outcome);
         }
         let give_up = async {
             match abort {
@@ -57,21 +55,34 @@ impl Pool {
         self.note_outcome(outcome)
     }
 
-    /// Waits for a statement as long as the server works on it. Kills it if this future is dropped.
-    async fn while_working<F: Future>(
-        &self,
-        id: u32,
-        interval: Duration,
-        running: F,
-    ) -> Option<F::Output> {
+    /// Waits for a statement as long as the server works on it. Kills it on timeout, or if this
+    /// future is dropped.
+    async fn while_working<F: Future>(&self, id: u32, running: F) -> Result<F::Output, Elapsed> {
         let abandoned = scopeguard::guard(self, |pool| pool.kill_in_background(id));
         let outcome = tokio::select! {
             biased;
-            outcome = running => Some(outcome),
-            () = self.until_stalled(id, interval) => None,
+            outcome = running => outcome,
+            elapsed = self.until_unconfirmed(id) => return Err(elapsed),
         };
         ScopeGuard::into_inner(abandoned);
-        outcome
+        Ok(outcome)
+    }
+
+    /// Applies the statement timeout to the time since the server last confirmed that it works on
+    /// the statement of a connection.
+    async fn until_unconfirmed(&self, id: u32) -> Elapsed {
+        let interval = self.0.statement_timeout / POLLS_PER_TIMEOUT;
+        let confirmation = || async move {
+            sleep(interval).await;
+            while self.activity(id).await != Some(Activity::Working) {
+                sleep(interval).await;
+            }
+        };
+        loop {
+            if let Err(elapsed) = timeout(self.0.statement_timeout, confirmation()).await {
+                return elapsed;
+            }
+        }
     }
 
     /// Polls until the server does not confirm that it works on the statement of a connection.
