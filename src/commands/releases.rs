@@ -23,7 +23,7 @@ use std::time::Duration;
 
 const PATH: &str = "/v1/admin/releases";
 const NO_RELEASE: &str = "no release is active: each node serves its own files";
-const REBUILDING: &str = "views that are being rebuilt";
+const REBUILDING: &str = "views that are being rebuilt or indexed";
 const PASSED: &str = "the checks passed; nothing was changed";
 /// How often a running deploy is polled for its progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);

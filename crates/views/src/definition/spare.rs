@@ -26,6 +26,19 @@ pub(crate) fn unmarked(column: &str) -> &str {
     column.strip_suffix(MARK).unwrap_or(column)
 }
 
+/// Why more indexes are not enough to turn one table into another.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum NeedsRebuild {
+    #[error("the table has no suitable column for {0}")]
+    Column(String),
+    #[error("a new index has an array")]
+    Array,
+    #[error("an index was removed")]
+    RemovedIndex,
+    #[error("more than the indexes has changed")]
+    Other,
+}
+
 impl Definition {
     pub(crate) fn without_spare_columns(&self) -> Definition {
         let mut declared = self.clone();
@@ -40,33 +53,36 @@ impl Definition {
             && self.elements == other.elements
     }
 
-    /// The definition under which this table, with more indexes, serves the `wanted` one. Returns
-    /// `None` if that needs other rows, or lacks one of the indexes.
-    pub(crate) fn extended_to(&self, wanted: &Definition) -> Option<Definition> {
+    /// The definition under which this table, with more indexes, serves the `wanted` one. Fails if
+    /// that needs other rows, or lacks one of the indexes.
+    pub(crate) fn extended_to(&self, wanted: &Definition) -> Result<Definition, NeedsRebuild> {
         let wanted = wanted.without_spare_columns();
         let mut extended = self.clone();
         for (name, kind) in &wanted.columns {
             let spare = extended.columns.remove(&marked(name));
             extended.columns.extend(spare.map(|kind| (name.clone(), kind)));
             let is_bounded = spare.is_some() || self.is_bounded(name);
-            if *kind == Kind::String && is_bounded != wanted.is_bounded(name) {
-                return None;
+            let has_other_length = *kind == Kind::String && is_bounded != wanted.is_bounded(name);
+            if has_other_length || extended.columns.get(name) != Some(kind) {
+                return Err(NeedsRebuild::Column(name.clone()));
             }
         }
         for index in &wanted.indexes {
             if extended.indexes.contains(index) {
                 continue;
             } else if wanted.array_of(index).is_some() {
-                return None;
+                return Err(NeedsRebuild::Array);
             }
             extended.indexes.push(index.clone());
             extended.added_indexes += 1;
         }
-        let keeps_indexes = self.indexes.iter().all(|index| wanted.indexes.contains(index));
+        if !self.indexes.iter().all(|index| wanted.indexes.contains(index)) {
+            return Err(NeedsRebuild::RemovedIndex);
+        }
         let Definition { indexes, added_indexes, .. } = extended.clone();
         let is_same =
             extended.without_spare_columns() == Definition { indexes, added_indexes, ..wanted };
-        (keeps_indexes && is_same).then_some(extended)
+        is_same.then_some(extended).ok_or(NeedsRebuild::Other)
     }
 }
 
@@ -97,26 +113,28 @@ mod tests {
             (json!([["s"], ["a", "s"]]), 1)
         );
         assert_eq!(Definition::stored(&extended.encode().unwrap()).unwrap(), extended);
-        assert_eq!(extended.extended_to(&wanted), Some(extended));
+        assert_eq!(extended.extended_to(&wanted), Ok(extended));
     }
 
     #[test]
     fn any_other_change_needs_other_rows() {
-        for (more, indexes, search, is_extended) in [
-            (json!({"n": "integer"}), json!([["s"]]), json!([]), true),
-            (json!({"n": "integer"}), json!([["s"], ["n"]]), json!([]), true),
-            (json!({"n": "number"}), json!([["s"], ["n"]]), json!([]), false),
-            (json!({"x": "integer"}), json!([["s"], ["x"]]), json!([]), false),
+        let column = |name: &str| Some(NeedsRebuild::Column(name.into()));
+        let removed_index = Some(NeedsRebuild::RemovedIndex);
+        for (more, indexes, search, reason) in [
+            (json!({"n": "integer"}), json!([["s"]]), json!([]), None),
+            (json!({"n": "integer"}), json!([["s"], ["n"]]), json!([]), None),
+            (json!({"n": "number"}), json!([["s"], ["n"]]), json!([]), column("n")),
+            (json!({"x": "integer"}), json!([["s"], ["x"]]), json!([]), column("x")),
             // The column lacks long strings, or has them.
-            (json!({"a": "string"}), json!([["s"]]), json!([]), false),
-            (json!({}), json!([["s"], ["a b"]]), json!([]), false),
-            (json!({"n": "integer"}), json!([["s", "n"]]), json!([]), false),
-            (json!({}), json!([["s"]]), json!(["s"]), false),
+            (json!({"a": "string"}), json!([["s"]]), json!([]), column("a")),
+            (json!({}), json!([["s"], ["a b"]]), json!([]), column("a b")),
+            (json!({"n": "integer"}), json!([["s", "n"]]), json!([]), removed_index),
+            (json!({}), json!([["s"]]), json!(["s"]), Some(NeedsRebuild::Other)),
         ] {
             let mut columns = json!({"a b": "string", "s": "string"});
             columns.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
             let extended = stored().extended_to(&definition(&columns, &indexes, &search));
-            assert_eq!(extended.is_some(), is_extended, "{more} {indexes} {search}");
+            assert_eq!(extended.err(), reason, "{more} {indexes} {search}");
         }
     }
 }

@@ -65,10 +65,13 @@ impl Views {
         let known = self.generations_now(view).await?;
         let current = current_of(&known).filter(|it| it.shapes == next.shapes);
         let Some(current) = current.filter(|it| it.number < next.number) else { return Ok(false) };
-        let Some(definition) = current.definition.extended_to(&next.definition) else {
-            return Ok(false);
+        let definition = match current.definition.extended_to(&next.definition) {
+            Ok(definition) => Arc::new(definition),
+            Err(reason) => {
+                tracing::info!(%view, %reason, "a view cannot be indexed in place; rebuilding it");
+                return Ok(false);
+            }
         };
-        let definition = Arc::new(definition);
         let store = self.0.parts.store.clone();
         let table = Database::new(store, view, current.number, definition.clone());
         retry_while_locked(|| table.add_indexes(), self.wait_max(&definition)).await?;
