@@ -566,7 +566,7 @@ impl SqlStore for SqliteStore {
         if empty(quarter * 3).await.is_ok() {
             return Ok(());
         }
-        // A long download or aggregate, or scans that overlap, would keep erased data in the journal.
+        // A long read, or scans that overlap, would keep erased data in the journal.
         let _stopped = self.supervisor.stop_long_reads();
         let _paused = self.snapshots.end_all(quarter).await;
         empty(quarter).await
