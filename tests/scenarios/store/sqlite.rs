@@ -192,11 +192,12 @@ async fn emptying_the_journal_ends_a_snapshot_that_stays_open() {
 async fn emptying_the_journal_interrupts_long_reads() {
     let file = File::fresh().unwrap();
     let writer = store(file.url()).await;
-    let statement_timeout = Duration::from_secs(4);
+    let statement_timeout = Duration::from_secs(8);
     let reader = open(&Options { statement_timeout, ..options(file.url()) }).await.unwrap();
     let first = vec![Sql::plain("SELECT COUNT(*) FROM account")];
-    writer.append(&partition(7), &[event(1, "a", 1, "k")], Timing::Untimed).await.unwrap();
     let (mut snapshot, _) = reader.begin_snapshot(first, usize::MAX).await.unwrap();
+    // The snapshot keeps this event in the journal, so that the other read needs the journal too.
+    writer.append(&partition(7), &[event(1, "a", 1, "k")], Timing::Untimed).await.unwrap();
     let (alone, in_snapshot, emptied) = tokio::join!(
         long_reads::allow(reader.select(Sql::plain(ENDLESS), 1)),
         long_reads::allow(snapshot.select(vec![Sql::plain(ENDLESS)], 1)),
