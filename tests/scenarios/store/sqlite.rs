@@ -189,7 +189,7 @@ async fn emptying_the_journal_ends_a_snapshot_that_stays_open() {
 }
 
 #[tokio::test]
-async fn emptying_the_journal_interrupts_long_reads() {
+async fn emptying_the_journal_makes_long_reads_start_over() {
     let file = File::fresh().unwrap();
     let writer = store(file.url()).await;
     let statement_timeout = Duration::from_secs(8);
@@ -198,12 +198,27 @@ async fn emptying_the_journal_interrupts_long_reads() {
     let (mut snapshot, _) = reader.begin_snapshot(first, usize::MAX).await.unwrap();
     // The snapshot keeps this event in the journal, so that the other read needs the journal too.
     writer.append(&partition(7), &[event(1, "a", 1, "k")], Timing::Untimed).await.unwrap();
-    let (alone, in_snapshot, emptied) = tokio::join!(
-        long_reads::allow(reader.select(Sql::plain(ENDLESS), 1)),
-        long_reads::allow(snapshot.select(vec![Sql::plain(ENDLESS)], 1)),
+    let until_two_events = || {
+        vec![Sql::plain(
+            "WITH RECURSIVE n(i) AS (SELECT COUNT(*) FROM account UNION ALL SELECT i FROM n \
+             WHERE i < 2) SELECT MAX(i) FROM n",
+        )]
+    };
+    // The first attempts never end, unless they begin this late.
+    let append = async {
+        tokio::time::sleep(statement_timeout / 4).await;
+        writer.append(&partition(7), &[event(2, "b", 1, "k")], Timing::Untimed).await.unwrap();
+    };
+    let (alone, first, later, (), emptied) = tokio::join!(
+        long_reads::allow(reader.select_together(until_two_events(), 1)),
+        long_reads::allow(reader.begin_snapshot(until_two_events(), 1)),
+        long_reads::allow(snapshot.select(until_two_events(), 1)),
+        append,
         reader.empty_journal(),
     );
     emptied.unwrap();
-    assert!(alone.unwrap_err().to_string().contains("an erasure has ended the read"));
-    assert!(in_snapshot.is_err() && snapshot.can_start_over());
+    let two = [[[Some("2".to_owned())]]];
+    assert_eq!(alone.unwrap(), two);
+    assert_eq!(first.unwrap().1, two);
+    assert!(later.is_err() && snapshot.can_start_over());
 }

@@ -117,6 +117,14 @@ mod tests {
     }
 
     #[test]
+    fn an_index_of_an_array_needs_other_rows() {
+        let mut stored = definition(&json!({"tags[]": "json"}), &json!([]), &json!([]));
+        stored.elements.insert("tags[]".into(), Kind::String);
+        let wanted = Definition { indexes: vec![vec!["tags[]".into()]], ..stored.clone() };
+        assert_eq!(stored.extended_to(&wanted), Err(NeedsRebuild::Array));
+    }
+
+    #[test]
     fn any_other_change_needs_other_rows() {
         let column = |name: &str| Some(NeedsRebuild::Column(name.into()));
         let removed_index = Some(NeedsRebuild::RemovedIndex);

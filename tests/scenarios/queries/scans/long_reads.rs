@@ -6,8 +6,9 @@ use crate::support::proxy::{Fault, Proxy};
 use crate::support::server::{Database, sessions};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quokka_storage::store::{Options, Sql, StoreError, long_reads, open};
-use quokka_testing::fixtures::{account, options};
+use quokka_storage::store::{Cells, Options, Sql, Store, StoreError, long_reads, open};
+use quokka_testing::fixtures::options;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -15,7 +16,9 @@ use tokio::net::TcpStream;
 crate::store::on_both_servers! { database:
     bounded_an_aggregate_takes_its_time_until_its_client_leaves
     bounded_an_aggregate_stops_at_the_scan_timeout
-    bounded_a_long_read_fails_on_a_lock_or_a_silent_server
+    bounded_a_long_read_fails_if_the_server_is_silent
+    bounded_a_long_read_that_cannot_be_watched_fails_alone
+    a_long_read_outlasts_a_full_pool
 }
 
 /// Unlike SLEEP, this does not notice that its connection is closed.
@@ -67,32 +70,47 @@ async fn bounded_an_aggregate_stops_at_the_scan_timeout(database: Database) {
     let server = code.on(&db).set("views.scan_timeout", "1s").start();
     let node = Api::at(&server.base);
     let mut admin = one_item(&node, &db).await;
-    slow_down(&mut admin, "SLEEP(3600)").await;
+    slow_down(&mut admin, ENDLESS).await;
     has(&node.get("entities/item?count").await, 400, "for more than 1s (views.scan_timeout)");
     let counting = [("db", name.as_str()), ("Info", COUNT)];
     until("it has stopped", async || sessions(&mut admin, &counting).await.is_empty()).await;
 }
 
-async fn bounded_a_long_read_fails_on_a_lock_or_a_silent_server(database: Database) {
-    let proxy = Proxy::start(database.server().port()).await;
-    let url = database.url_through(proxy.port());
+/// A store whose statements time out after two seconds.
+async fn impatient_store(url: &str, pool: usize) -> Arc<dyn Store> {
     let statement_timeout = Duration::from_secs(2);
-    let store = open(&Options { statement_timeout, ..options(&url) }).await.unwrap();
-    store.create_type(&account()).await.unwrap();
-    let read = |text| long_reads::allow(store.select(Sql::plain(text), usize::MAX));
+    open(&Options { statement_timeout, pool, ..options(url) }).await.unwrap()
+}
 
+async fn long_read(store: &dyn Store, text: &str) -> Result<Vec<Cells>, StoreError> {
+    long_reads::allow(store.select(Sql::plain(text), usize::MAX)).await
+}
+
+async fn bounded_a_long_read_fails_if_the_server_is_silent(database: Database) {
+    let proxy = Proxy::start(database.server().port()).await;
+    let store = impatient_store(&database.url_through(proxy.port()), 4).await;
     let mut admin = database.admin().await;
-    admin.query_drop("LOCK TABLES account WRITE").await.unwrap();
-    let locked = read("SELECT COUNT(*) FROM account").await;
-    assert!(matches!(locked, Err(StoreError::Unavailable(_))), "{locked:?}");
-    admin.query_drop("UNLOCK TABLES").await.unwrap();
-
     let sleep = "SELECT SLEEP(3600)";
     let sleeping = [("db", database.name()), ("Info", sleep)];
     let go_silent = async {
         until("it runs", async || !sessions(&mut admin, &sleeping).await.is_empty()).await;
         proxy.set(Fault::BlackHole);
     };
-    let (silent, ()) = tokio::join!(read(sleep), go_silent);
+    let (silent, ()) = tokio::join!(long_read(&*store, sleep), go_silent);
     assert!(matches!(silent, Err(StoreError::Unavailable(_))), "{silent:?}");
+}
+
+async fn bounded_a_long_read_that_cannot_be_watched_fails_alone(database: Database) {
+    let proxy = Proxy::start(database.server().port()).await;
+    let store = impatient_store(&database.url_through(proxy.port()), 4).await;
+    let lost_before = store.connections_lost();
+    proxy.set(Fault::Rewrite("SHOW PROCESSLIST", "DO 0            "));
+    let unwatched = long_read(&*store, "SELECT SLEEP(3600)").await;
+    assert!(matches!(unwatched, Err(StoreError::Unavailable(_))), "{unwatched:?}");
+    assert_eq!(store.connections_lost(), lost_before);
+}
+
+async fn a_long_read_outlasts_a_full_pool(database: Database) {
+    let store = impatient_store(database.url(), 1).await;
+    assert_eq!(long_read(&*store, "SELECT SLEEP(4)").await.unwrap(), [[Some("0".to_owned())]]);
 }

@@ -446,7 +446,7 @@ impl Pool {
             let (permit, generation, weak_reports, mut conn, mut mode) = loop {
                 let permit = timeout_at(deadline, Arc::clone(permits).acquire_owned()).await;
                 let Ok(Ok(permit)) = permit else {
-                    return Err(NotConnected::Other("all connections are busy".into()));
+                    return Err(NotConnected::Busy);
                 };
                 let generation = pool.generation.load(Ordering::Relaxed);
                 if let Some(Idle { conn, mode, weak_reports, .. }) = self.take_idle(wanted) {

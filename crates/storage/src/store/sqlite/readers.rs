@@ -105,9 +105,31 @@ impl Readers {
         &self,
         read: impl FnOnce(&Connection) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
+        self.read_unless_stopped(read).await?
+    }
+
+    /// Like `read`, but starts over if an erasure ends it.
+    pub(super) async fn read_around_erasures<T: Send + 'static>(
+        &self,
+        read: impl Fn(&Connection) -> Result<T, StoreError> + Send + Sync + 'static,
+    ) -> Result<T, StoreError> {
+        let read = Arc::new(read);
+        loop {
+            let attempt = Arc::clone(&read);
+            match self.read_unless_stopped(move |connection| attempt(connection)).await {
+                Err(Stopped::Erasure) => self.supervisor.until_no_erasure_waits().await,
+                outcome => return outcome?,
+            }
+        }
+    }
+
+    async fn read_unless_stopped<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Connection) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<Result<T, StoreError>, Stopped> {
         let waiting = Arc::clone(&self.permits).acquire_owned();
         let permit = tokio::time::timeout(self.supervisor.statement_timeout, waiting).await;
-        let Ok(Ok(permit)) = permit else { return Err(Stopped::Timeout.into()) };
+        let Ok(Ok(permit)) = permit else { return Err(Stopped::Timeout) };
         let connections = self.connections.clone();
         let interrupt: Arc<Mutex<Option<InterruptHandle>>> = Arc::default();
         let interrupted = Arc::clone(&interrupt);
@@ -128,6 +150,6 @@ impl Readers {
             }
         };
         let ended = self.supervisor.supervise(running, stop).await?;
-        ended.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string())))
+        Ok(ended.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string()))))
     }
 }

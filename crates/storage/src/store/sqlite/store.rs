@@ -50,7 +50,6 @@ pub(crate) struct SqliteStore {
     supervisor: Supervisor,
     shards: ShardCount,
     identity: LogIdentity,
-    statement_timeout: Duration,
 }
 
 impl SqliteStore {
@@ -86,16 +85,7 @@ impl SqliteStore {
             let supervisor = Supervisor::new(statement_timeout);
             let readers = Readers::new(connections.clone(), readers, supervisor.clone());
             let snapshots = OpenSnapshots::new(connections, snapshots, supervisor.clone());
-            Ok(SqliteStore {
-                path,
-                writer,
-                readers,
-                snapshots,
-                supervisor,
-                shards,
-                identity,
-                statement_timeout,
-            })
+            Ok(SqliteStore { path, writer, readers, snapshots, supervisor, shards, identity })
         });
         opening.await.unwrap_or_else(|error| Err(OpenError::Unavailable(error.to_string())))
     }
@@ -105,7 +95,7 @@ impl SqliteStore {
         &self,
         run: impl FnOnce(&mut Connection) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let (path, busy_timeout) = (self.path.clone(), self.statement_timeout / 2);
+        let (path, busy_timeout) = (self.path.clone(), self.supervisor.statement_timeout / 2);
         let running = task::run_blocking(move || run(&mut connection::open(&path, busy_timeout)?));
         running.await.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string())))
     }
@@ -208,7 +198,7 @@ impl EventStore for SqliteStore {
         };
         let parts = appends.iter().map(part).collect();
         let effects = Effects::of_all(appends).in_database(&self.identity);
-        self.writer.append(parts, effects, self.statement_timeout).await.map(|()| None)
+        self.writer.append(parts, effects, self.supervisor.statement_timeout).await.map(|()| None)
     }
 
     async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {
@@ -520,7 +510,7 @@ impl SqlStore for SqliteStore {
     }
 
     async fn execute(&self, statements: Vec<Sql>) -> Result<u64, StoreError> {
-        let executed = self.writer.execute(statements, self.statement_timeout).await;
+        let executed = self.writer.execute(statements, self.supervisor.statement_timeout).await;
         executed.map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 
@@ -529,7 +519,8 @@ impl SqlStore for SqliteStore {
         statements: Vec<Sql>,
         counted: std::ops::Range<usize>,
     ) -> Result<u64, StoreError> {
-        let executed = self.writer.execute_counting((statements, counted), self.statement_timeout);
+        let executed =
+            self.writer.execute_counting((statements, counted), self.supervisor.statement_timeout);
         executed.await.map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 
@@ -545,7 +536,7 @@ impl SqlStore for SqliteStore {
         let read = move |connection: &Connection| {
             in_snapshot(connection, || select_each(connection, &statements, bytes_max))
         };
-        self.readers.read(read).await
+        self.readers.read_around_erasures(read).await
     }
 
     async fn begin_snapshot(
@@ -553,16 +544,22 @@ impl SqlStore for SqliteStore {
         statements: Vec<Sql>,
         bytes_max: usize,
     ) -> Result<(Box<dyn Snapshot>, Selected), StoreError> {
-        let mut snapshot = self.snapshots.begin().await?;
-        let selected = snapshot.select(statements, bytes_max).await?;
-        Ok((snapshot, selected))
+        loop {
+            let mut snapshot = self.snapshots.begin().await?;
+            let outcome = snapshot.select(statements.clone(), bytes_max).await;
+            if !snapshot.can_start_over() {
+                return Ok((snapshot, outcome?));
+            }
+            drop(snapshot);
+            self.supervisor.until_no_erasure_waits().await;
+        }
     }
 
     async fn empty_journal(&self) -> Result<(), StoreError> {
         let empty = |time_limit: Duration| {
             self.on_own_connection(move |it| connection::empty_journal(it, time_limit))
         };
-        let quarter = self.statement_timeout / 4;
+        let quarter = self.supervisor.statement_timeout / 4;
         if empty(quarter * 3).await.is_ok() {
             return Ok(());
         }
@@ -584,7 +581,7 @@ impl Store for SqliteStore {
             }
             self.writer.was_full.store(false, Ordering::Relaxed);
         }
-        match self.writer.probe(self.statement_timeout).await {
+        match self.writer.probe(self.supervisor.statement_timeout).await {
             Ok(()) => Ok(()),
             Err(AppendError::Unavailable(reason) | AppendError::Interrupted(reason)) => {
                 Err(StoreError::Unavailable(reason))

@@ -3,9 +3,8 @@
 use crate::store::error::StoreError;
 use crate::store::long_reads;
 use scopeguard::ScopeGuard;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// How often within the statement timeout a long read checks whether an erasure waits for it.
@@ -32,12 +31,12 @@ impl From<Stopped> for StoreError {
 #[derive(Clone)]
 pub(super) struct Supervisor {
     pub(super) statement_timeout: Duration,
-    waiting_erasures: Arc<AtomicUsize>,
+    waiting_erasures: watch::Sender<usize>,
 }
 
 impl Supervisor {
     pub(super) fn new(statement_timeout: Duration) -> Supervisor {
-        Supervisor { statement_timeout, waiting_erasures: Arc::default() }
+        Supervisor { statement_timeout, waiting_erasures: watch::Sender::new(0) }
     }
 
     /// Waits for a statement on another thread, and interrupts it unless it ends. That includes
@@ -63,16 +62,20 @@ impl Supervisor {
 
     /// Stops long reads until the result is dropped. Those that end before their first poll finish.
     pub(super) fn stop_long_reads(&self) -> impl Drop {
-        self.waiting_erasures.fetch_add(1, Ordering::Relaxed);
-        scopeguard::guard(&self.waiting_erasures, |count| {
-            count.fetch_sub(1, Ordering::Relaxed);
-        })
+        self.waiting_erasures.send_modify(|count| *count += 1);
+        scopeguard::guard(&self.waiting_erasures, |it| it.send_modify(|count| *count -= 1))
+    }
+
+    /// Waits until a read that was stopped may start over.
+    pub(super) async fn until_no_erasure_waits(&self) {
+        // This fails only without a sender.
+        let _ = self.waiting_erasures.subscribe().wait_for(|count| *count == 0).await;
     }
 
     async fn until_an_erasure_waits(&self) {
         loop {
             sleep(self.statement_timeout / POLLS_PER_TIMEOUT).await;
-            if self.waiting_erasures.load(Ordering::Relaxed) > 0 {
+            if *self.waiting_erasures.borrow() > 0 {
                 return;
             }
         }

@@ -43,7 +43,7 @@ impl Pool {
     async fn until_idle(&self, id: u32) {
         loop {
             sleep(self.0.statement_timeout).await;
-            if self.activity(id).await == Some(Activity::Idle) {
+            if matches!(self.activity(id).await, Ok(Activity::Idle)) {
                 // The response may be on its way.
                 return sleep(self.0.statement_timeout).await;
             }

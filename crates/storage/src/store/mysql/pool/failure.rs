@@ -17,6 +17,8 @@ pub(in crate::store::mysql) enum Failure {
 pub(in crate::store::mysql) enum NotConnected {
     /// The database does not exist.
     UnknownDatabase,
+    /// All connections of the pool stayed in use.
+    Busy,
     /// A connection limit was reached.
     TooMany(mysql_async::Error),
     /// The engine is not supported. Holds the reason.
@@ -39,6 +41,7 @@ impl std::fmt::Display for NotConnected {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             NotConnected::UnknownDatabase => f.write_str("the database does not exist"),
+            NotConnected::Busy => f.write_str("all connections are busy"),
             NotConnected::TooMany(error) => f.write_str(&mysql_connect_text(error)),
             NotConnected::Unsuitable(text)
             | NotConnected::Lost(text)

@@ -1,20 +1,18 @@
 //! Limits the time of a running statement, and asks the server to stop one that nobody waits for.
 
-use super::{Abort, Failure, NOT_REUSABLE, Pool};
+use super::{Abort, Failure, NOT_REUSABLE, NotConnected, Pool};
 use crate::store::long_reads;
 use mysql_async::Row;
 use quokka_platform::task;
 use scopeguard::ScopeGuard;
 use std::future::pending;
 use std::time::Duration;
-use tokio::time::error::Elapsed;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How often within the statement timeout the server is asked whether it works on a long read.
 const POLLS_PER_TIMEOUT: u32 = 4;
 
 /// What a connection is doing, according to its server.
-#[derive(PartialEq, Eq)]
 pub(super) enum Activity {
     Working,
     WaitingForLock,
@@ -33,8 +31,8 @@ impl Pool {
         running: impl Future<Output = Result<T, mysql_async::Error>>,
     ) -> Result<T, Failure> {
         if matches!(abort, Some(Abort::Time(_))) && long_reads::are_allowed() {
-            let outcome = Box::pin(self.while_working(id, running)).await;
-            return self.note_outcome(outcome);
+            let outcome = Box::pin(self.while_working(id, running)).await?;
+            return self.note_outcome(Ok(outcome));
         }
         let give_up = async {
             match abort {
@@ -57,30 +55,29 @@ impl Pool {
 
     /// Waits for a statement as long as the server works on it. Kills it on timeout, or if this
     /// future is dropped.
-    async fn while_working<F: Future>(&self, id: u32, running: F) -> Result<F::Output, Elapsed> {
+    async fn while_working<F: Future>(&self, id: u32, running: F) -> Result<F::Output, Failure> {
         let abandoned = scopeguard::guard(self, |pool| pool.kill_in_background(id));
         let outcome = tokio::select! {
             biased;
             outcome = running => outcome,
-            elapsed = self.until_unconfirmed(id) => return Err(elapsed),
+            () = self.until_unconfirmed(id) => return Err(Failure::TimedOut),
         };
         ScopeGuard::into_inner(abandoned);
         Ok(outcome)
     }
 
-    /// Applies the statement timeout to the time since the server last confirmed that it works on
-    /// the statement of a connection.
-    async fn until_unconfirmed(&self, id: u32) -> Elapsed {
-        let interval = self.0.statement_timeout / POLLS_PER_TIMEOUT;
-        let confirmation = || async move {
-            sleep(interval).await;
-            while self.activity(id).await != Some(Activity::Working) {
-                sleep(interval).await;
-            }
-        };
-        loop {
-            if let Err(elapsed) = timeout(self.0.statement_timeout, confirmation()).await {
-                return elapsed;
+    /// Polls until the server has not confirmed for the statement timeout that it works on the
+    /// statement of a connection. Only a poll that fails casts doubt on the other connections.
+    async fn until_unconfirmed(&self, id: u32) {
+        let mut confirmed_at = Instant::now();
+        while confirmed_at.elapsed() < self.0.statement_timeout {
+            sleep(self.0.statement_timeout / POLLS_PER_TIMEOUT).await;
+            match self.activity(id).await {
+                // A full pool says nothing about the statement.
+                Ok(Activity::Working) | Err(Failure::NotSent(NotConnected::Busy)) => {
+                    confirmed_at = Instant::now();
+                }
+                Ok(Activity::WaitingForLock | Activity::Idle) | Err(_) => {}
             }
         }
     }
@@ -89,21 +86,20 @@ impl Pool {
     async fn until_stalled(&self, id: u32, interval: Duration) {
         loop {
             sleep(interval).await;
-            if self.activity(id).await != Some(Activity::Working) {
+            if !matches!(self.activity(id).await, Ok(Activity::Working)) {
                 return;
             }
         }
     }
 
-    /// Returns `None` if the server does not respond.
-    pub(super) async fn activity(&self, id: u32) -> Option<Activity> {
+    pub(super) async fn activity(&self, id: u32) -> Result<Activity, Failure> {
         // MySQL's information_schema.PROCESSLIST fails while any statement has an emoji.
-        let rows = self.query(b"SHOW PROCESSLIST").await.ok()?;
+        let rows = self.query(b"SHOW PROCESSLIST").await?;
         let is_own = |row: &&Row| row.get_opt("Id") == Some(Ok(id));
-        let Some(row) = rows.iter().find(is_own) else { return Some(Activity::Idle) };
+        let Some(row) = rows.iter().find(is_own) else { return Ok(Activity::Idle) };
         let text = |column: &str| row.get_opt::<Vec<u8>, _>(column).and_then(Result::ok);
         let state = text("State").unwrap_or_default();
-        Some(if text("Command").is_none_or(|command| command != b"Query") {
+        Ok(if text("Command").is_none_or(|command| command != b"Query") {
             Activity::Idle
         } else if state.starts_with(b"Waiting for") && state.ends_with(b"lock") {
             Activity::WaitingForLock
