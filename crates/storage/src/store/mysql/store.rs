@@ -66,7 +66,7 @@ pub(super) struct MysqlStore {
     held: Vec<ShardId>,
     identity: LogIdentity,
     barrier: Barrier,
-    pub(super) combiner: Combiner,
+    combiner: Combiner,
     newest: SharedReads<Newest>,
     /// The length of the histories that listings have passed.
     rows_per_id: Averages,

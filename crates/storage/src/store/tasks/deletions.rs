@@ -1,6 +1,7 @@
 //! Reads that relate the deletions of entities to their tasks.
 
 use super::row::{NAMED_MAX, exists, select_all};
+use super::shared_lookup::{Keys, SharedLookup};
 use crate::store::table::{of_events, text};
 use crate::store::{AppendError, Dialect, Reader, Sql, SqlStore, StoreError, Whereabouts};
 use quokka_core::tasks::Effects;
@@ -40,10 +41,12 @@ pub async fn has_deletion(
 #[derive(Default)]
 pub(in crate::store) struct TimerLookup {
     has_table: AtomicBool,
+    shared: SharedLookup,
 }
 
 impl TimerLookup {
     /// Returns no effects if all that these would do is to change tasks that do not exist.
+    /// Every call must pass the same store, because concurrent ones share a read.
     pub(in crate::store) async fn needed(
         &self,
         store: &dyn SqlStore,
@@ -52,8 +55,9 @@ impl TimerLookup {
         if effects.deleted.is_empty() || !effects.fired.is_empty() || !effects.changes.is_empty() {
             return Ok(effects);
         }
-        let deleted = Vec::from_iter(effects.deleted.keys());
-        let found = Box::pin(self.has_tasks(store, deleted)).await;
+        let deleted = Keys::from_iter(effects.deleted.keys().cloned());
+        let read = |entities| self.with_tasks(store, entities);
+        let found = Box::pin(self.shared.has_any(&deleted, read)).await;
         match found {
             Ok(true) => Ok(effects),
             Ok(false) => Ok(Effects::default()),
@@ -61,34 +65,30 @@ impl TimerLookup {
         }
     }
 
-    /// The entities are sorted.
-    async fn has_tasks(
-        &self,
-        store: &dyn SqlStore,
-        entities: Vec<&EntityKey>,
-    ) -> Result<bool, StoreError> {
+    /// Those of the entities that have tasks.
+    async fn with_tasks(&self, store: &dyn SqlStore, entities: Keys) -> Result<Keys, StoreError> {
+        let mut found = Keys::new();
         if !self.has_table.load(Ordering::Relaxed) && !exists(store).await? {
-            return Ok(false);
+            return Ok(found);
         }
         self.has_table.store(true, Ordering::Relaxed);
-        let mut queries = Vec::new();
-        for of_type in entities.chunk_by(|one, next| one.entity_type == next.entity_type) {
-            for some in of_type.chunks(NAMED_MAX) {
-                let select = format!(
-                    "SELECT 1 FROM quokka_tasks FORCE INDEX (PRIMARY) \
-                     WHERE entity_type = ? AND entity_id IN ({}) LIMIT 1",
-                    vec!["?"; some.len()].join(",")
-                );
-                let mut values = vec![text(some[0].entity_type.as_str())];
-                values.extend(some.iter().map(|entity| text(entity.entity_id.as_str())));
-                queries.push((select, values));
+        let entities = Vec::from_iter(entities);
+        let by_type = entities.chunk_by(|one, next| one.entity_type == next.entity_type);
+        let parts = Vec::from_iter(by_type.flat_map(|of_type| of_type.chunks(NAMED_MAX)));
+        for part in parts {
+            let entity_type = &part[0].entity_type;
+            let select = format!(
+                "SELECT DISTINCT entity_id FROM quokka_tasks FORCE INDEX (PRIMARY) \
+                 WHERE entity_type = ? AND entity_id IN ({})",
+                vec!["?"; part.len()].join(",")
+            );
+            let mut values = vec![text(entity_type.as_str())];
+            values.extend(part.iter().map(|entity| text(entity.entity_id.as_str())));
+            for row in select_all(store, select, values).await? {
+                let entity_id = Reader(row.into_iter()).entity_id()?;
+                found.insert(EntityKey { entity_type: entity_type.clone(), entity_id });
             }
         }
-        for (select, values) in queries {
-            if !select_all(store, select, values).await?.is_empty() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        Ok(found)
     }
 }

@@ -14,6 +14,7 @@ mod hold;
 pub mod jobs;
 mod listing;
 mod row;
+mod shared_lookup;
 mod transfer;
 
 pub(super) use change::servers;

@@ -102,16 +102,6 @@ impl Combiner {
         })))
     }
 
-    /// What an append of these events must change in the task table, which `store` can read.
-    pub(crate) async fn effects_of(
-        &self,
-        store: &dyn SqlStore,
-        appends: &[(Partition, Vec<Event>)],
-    ) -> Result<Effects, AppendError> {
-        let effects = Effects::of_all(appends).in_database(&self.0.identity);
-        self.0.timers.needed(store, effects).await
-    }
-
     /// Writes the events of several partitions atomically, without sharing a statement.
     pub(crate) async fn append_all(
         &self,
@@ -119,7 +109,8 @@ impl Combiner {
         appends: &[(Partition, Vec<Event>)],
         sending: Sending,
     ) -> Outcome {
-        let effects = self.effects_of(store, appends).await?;
+        let effects = Effects::of_all(appends).in_database(&self.0.identity);
+        let effects = self.0.timers.needed(store, effects).await?;
         let Inner { pool, support, .. } = &**self.0;
         append_all::append_all(pool, support, appends, &effects, sending).await
     }

@@ -10,6 +10,7 @@ use crate::store::mysql::append::cross_shard;
 use crate::store::mysql::failures::append_error;
 use crate::store::mysql::newest;
 use crate::store::mysql::store::MysqlStore;
+use crate::store::tasks::TimerLookup;
 use crate::store::{
     Content, End, EventStore, Heads, KeptState, Listing, LogNow, StateChain, Timing, WithChain,
 };
@@ -17,7 +18,7 @@ use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use quokka_core::tasks::Firing;
+use quokka_core::tasks::{Effects, Firing};
 use quokka_core::{
     CommandId, EntityId, EntityType, Event, EventPosition, Head, LogIdentity, Partition,
     ShardCount, ShardId, StoredEvent, Version,
@@ -37,6 +38,8 @@ pub(in crate::store::mysql) struct VitessStore {
     pub(super) copied_fence: Mutex<Option<u64>>,
     /// Whether the store was opened for reading only.
     pub(super) changes_nothing: bool,
+    /// For appends to several partitions. It reads all database shards.
+    timers: TimerLookup,
     _watching: AbortOnDropHandle<()>,
 }
 
@@ -45,7 +48,13 @@ impl VitessStore {
         let shards = Arc::new(shards);
         let watching = Component::DatabaseShards
             .spawn(shards.clone(), |shards| async move { shards.watch().await });
-        VitessStore { shards, copied_fence: Mutex::default(), changes_nothing, _watching: watching }
+        VitessStore {
+            shards,
+            copied_fence: Mutex::default(),
+            changes_nothing,
+            timers: TimerLookup::default(),
+            _watching: watching,
+        }
     }
 
     /// Queries the database shard of each item, and returns the results in the order of the items.
@@ -203,7 +212,8 @@ impl EventStore for VitessStore {
         let groups = grouped(appends, |(partition, _)| layout.index_of(partition.shard));
         let indexes: Vec<usize> = groups.into_keys().collect();
         let store = layout.of(partition.shard);
-        let effects = store.combiner.effects_of(self, appends).await?;
+        let effects = Effects::of_all(appends).in_database(self.identity());
+        let effects = self.timers.needed(self, effects).await?;
         let steps = cross_shard::steps(appends, &layout.names, layout.count, &effects);
         let tables = tables_of(appends);
         let append = cross_shard::send(&store.pool, &tables, &steps, store.statement_max());
