@@ -183,7 +183,7 @@ impl BundleQueue {
             }
             // Bundles whose callers have gone are dropped without effect.
             let mut bundle = waiting.take_first().filter(|bundle| !bundle.is_abandoned());
-            bundle.iter_mut().for_each(Bundle::begin_turn);
+            bundle.iter_mut().for_each(Bundle::end_wait);
             if weight.is_some() { taken.group.extend(bundle) } else { taken.alone.extend(bundle) }
         }
         skipped.into_iter().rev().for_each(|bundle| waiting.bundles.push_front(bundle));

@@ -47,7 +47,7 @@ pub(super) struct Bundle {
     pub(crate) deadline: Instant,
     /// How long it waits for its turn. That is later than `deadline` only for a bulk line.
     pub(crate) turn_deadline: Deadline,
-    /// When it last began to wait for its turn.
+    /// When it last began to wait for its turn, in a queue or in a group.
     pub(crate) waiting_since: Instant,
     pub(crate) began: Instant,
     /// Whether it has been attempted.
@@ -160,10 +160,12 @@ impl Bundle {
         }
     }
 
-    /// Ends the wait for its turn, which does not count against the deadline of a bulk line.
-    pub(super) fn begin_turn(&mut self) {
-        let postponed = self.deadline + self.waiting_since.elapsed();
+    /// Ends a wait for its turn, which does not count against the deadline of a bulk line.
+    pub(super) fn end_wait(&mut self) {
+        let now = Instant::now();
+        let postponed = self.deadline + (now - self.waiting_since);
         self.deadline = postponed.min(self.turn_deadline.at());
+        self.waiting_since = now;
     }
 
     /// Whether later bundles should go first, because its deadline would cut short an attempt that

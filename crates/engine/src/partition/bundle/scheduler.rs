@@ -281,6 +281,10 @@ impl BundleContext {
             }
             _ => matches!(tried, Ok(AttemptResult::Blocked)),
         };
+        if is_done && matches!(tried, Ok(AttemptResult::Done)) {
+            // Those that were left out have only waited for the others.
+            group.bundles.iter_mut().for_each(Bundle::end_wait);
+        }
         let failure = tried.as_ref().err().and_then(AttemptError::outage);
         for bundle in &mut group.bundles {
             self.note_outage(bundle, failure.as_ref());
@@ -339,7 +343,7 @@ impl BundleContext {
             bundle.waiting_since = Instant::now();
             let turn = self.alone.clone().acquire_owned();
             let permit = bundle.turn_deadline.run(Duration::ZERO, turn).await?.ok()?;
-            bundle.begin_turn();
+            bundle.end_wait();
             match self.blocked.admit(&partitions) {
                 Admission::Free => return Some((permit, false)),
                 Admission::Probe => return Some((permit, true)),

@@ -52,8 +52,8 @@ impl Fixture {
             ("chain", |count, context| (0..count).try_fold(0, |at, _| read(context, at))),
             ("count", |_, context| context.run("account", "counter", "take", &())),
             ("next", |_, context| read(context, context.run("account", "counter", "take", &())?)),
-            ("slow", |_, _| {
-                std::thread::sleep(Duration::from_millis(30));
+            ("slow", |millis, _| {
+                std::thread::sleep(Duration::from_millis(millis.into()));
                 Ok(0)
             }),
         ];
@@ -241,7 +241,7 @@ async fn cold_entities_behind_a_counter_are_found_together() {
 #[tokio::test]
 async fn a_transaction_overtakes_a_backlog_of_slow_ones() {
     let fixture = Fixture::new().await;
-    let slow = (0..40).map(|at| (format!("slow{at}"), "slow 0".to_owned()));
+    let slow = (0..40).map(|at| (format!("slow{at}"), "slow 30".to_owned()));
     let (_, runs) =
         fixture.run_all(&fixture.node(), slow.chain([("a".into(), "sum 0".into())])).await;
     let rows = fixture.store.rows();
@@ -268,6 +268,21 @@ async fn bulk_transactions_wait_for_as_long_as_their_queue_moves() {
     let (responses, _) = fixture.run_all(&node, lines(10)).await;
     assert_eq!(responses.iter().find(|it| it.starts_with('v')), None);
     assert!(began.elapsed() < TIMEOUT * 3, "{:?}", began.elapsed());
+}
+
+/// The second group waits for the first commit, and each of its four rounds runs one transaction.
+#[tokio::test(start_paused = true)]
+async fn bulk_transactions_that_a_group_leaves_out_lose_no_time() {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    let fixture = Fixture::new().await;
+    let node = fixture.node_with(TIMEOUT, 1000);
+    *fixture.store.append_takes.lock() = TIMEOUT * 47 / 100;
+    let first = fixture.submit(&node, "a", "sum 0").await;
+    tokio::time::sleep(TIMEOUT / 100).await;
+    let lines = (0..5).map(|_| ("a".to_owned(), "slow 60".to_owned()));
+    let (mut responses, _) = fixture.run_all(&node, lines).await;
+    responses.push(first.await);
+    assert_eq!(responses.iter().find(|it| !it.starts_with('v')), None);
 }
 
 /// The clock stands still while a handler runs, so no timeout can start the second group.
