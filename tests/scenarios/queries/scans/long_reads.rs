@@ -7,7 +7,7 @@ use crate::support::server::{Database, sessions};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quokka_storage::store::{Cells, Options, Sql, Store, StoreError, long_reads, open};
-use quokka_testing::fixtures::options;
+use quokka_testing::fixtures::{account, options};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -16,6 +16,7 @@ use tokio::net::TcpStream;
 crate::store::on_both_servers! { database:
     bounded_an_aggregate_takes_its_time_until_its_client_leaves
     bounded_an_aggregate_stops_at_the_scan_timeout
+    bounded_a_long_read_fails_on_a_lock
     bounded_a_long_read_fails_if_the_server_is_silent
     bounded_a_long_read_that_cannot_be_watched_fails_alone
     a_long_read_outlasts_a_full_pool
@@ -84,6 +85,16 @@ async fn impatient_store(url: &str, pool: usize) -> Arc<dyn Store> {
 
 async fn long_read(store: &dyn Store, text: &str) -> Result<Vec<Cells>, StoreError> {
     long_reads::allow(store.select(Sql::plain(text), usize::MAX)).await
+}
+
+async fn bounded_a_long_read_fails_on_a_lock(database: Database) {
+    let store = impatient_store(database.url(), 4).await;
+    store.create_type(&account()).await.unwrap();
+    let mut admin = database.admin().await;
+    admin.query_drop("LOCK TABLES account WRITE").await.unwrap();
+    let locked = long_read(&*store, "SELECT COUNT(*) FROM account").await;
+    assert!(matches!(locked, Err(StoreError::Unavailable(_))), "{locked:?}");
+    admin.query_drop("UNLOCK TABLES").await.unwrap();
 }
 
 async fn bounded_a_long_read_fails_if_the_server_is_silent(database: Database) {
