@@ -88,7 +88,8 @@ async fn long_read(store: &dyn Store, text: &str) -> Result<Vec<Cells>, StoreErr
 }
 
 async fn bounded_a_long_read_fails_on_a_lock(database: Database) {
-    let store = impatient_store(database.url(), 4).await;
+    // The read takes the only connection.
+    let store = impatient_store(database.url(), 1).await;
     store.create_type(&account()).await.unwrap();
     let mut admin = database.admin().await;
     admin.query_drop("LOCK TABLES account WRITE").await.unwrap();
@@ -98,17 +99,19 @@ async fn bounded_a_long_read_fails_on_a_lock(database: Database) {
 }
 
 async fn bounded_a_long_read_fails_if_the_server_is_silent(database: Database) {
-    let proxy = Proxy::start(database.server().port()).await;
-    let store = impatient_store(&database.url_through(proxy.port()), 4).await;
     let mut admin = database.admin().await;
-    let sleep = "SELECT SLEEP(3600)";
-    let sleeping = [("db", database.name()), ("Info", sleep)];
-    let go_silent = async {
-        until("it runs", async || !sessions(&mut admin, &sleeping).await.is_empty()).await;
-        proxy.set(Fault::BlackHole);
-    };
-    let (silent, ()) = tokio::join!(long_read(&*store, sleep), go_silent);
-    assert!(matches!(silent, Err(StoreError::Unavailable(_))), "{silent:?}");
+    for pool in [4, 1] {
+        let proxy = Proxy::start(database.server().port()).await;
+        let store = impatient_store(&database.url_through(proxy.port()), pool).await;
+        let sleep = format!("SELECT SLEEP(3600), {pool}");
+        let sleeping = [("db", database.name()), ("Info", &sleep)];
+        let go_silent = async {
+            until("it runs", async || !sessions(&mut admin, &sleeping).await.is_empty()).await;
+            proxy.set(Fault::BlackHole);
+        };
+        let (silent, ()) = tokio::join!(long_read(&*store, &sleep), go_silent);
+        assert!(matches!(silent, Err(StoreError::Unavailable(_))), "{silent:?}");
+    }
 }
 
 async fn bounded_a_long_read_that_cannot_be_watched_fails_alone(database: Database) {

@@ -144,6 +144,8 @@ struct Inner {
     /// A quarter of `permits`, because a change of a table may wait for another client's lock.
     alter_permits: Semaphore,
     snapshot_permits: snapshot::SnapshotPermits,
+    /// One connection in addition to `permits`, to poll or kill a statement while all are in use.
+    supervisor_permit: Arc<Semaphore>,
     idle: Mutex<Vec<Idle>>,
     own_sessions: other_clients::OwnSessions,
     /// Incremented when all connections become stale. Those of an earlier generation are not
@@ -204,6 +206,7 @@ impl Inner {
             table_shares: Default::default(),
             alter_permits: Semaphore::new(size.div_ceil(4).max(1)),
             snapshot_permits: snapshot::SnapshotPermits::new(),
+            supervisor_permit: Arc::new(Semaphore::new(1)),
             idle: Mutex::default(),
             own_sessions: Default::default(),
             generation: AtomicU64::new(0),

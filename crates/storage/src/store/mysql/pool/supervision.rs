@@ -1,6 +1,6 @@
 //! Limits the time of a running statement, and asks the server to stop one that nobody waits for.
 
-use super::{Abort, Failure, NOT_REUSABLE, NotConnected, Pool};
+use super::{Abort, Failure, NOT_REUSABLE, Pool};
 use crate::store::long_reads;
 use mysql_async::Row;
 use quokka_platform::task;
@@ -11,6 +11,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How often within the statement timeout the server is asked whether it works on a long read.
 const POLLS_PER_TIMEOUT: u32 = 4;
+/// How long a poll or a kill waits for one of the pool's connections.
+const POOL_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// What a connection is doing, according to its server.
 pub(super) enum Activity {
@@ -72,12 +74,8 @@ impl Pool {
         let mut confirmed_at = Instant::now();
         while confirmed_at.elapsed() < self.0.statement_timeout {
             sleep(self.0.statement_timeout / POLLS_PER_TIMEOUT).await;
-            match self.activity(id).await {
-                // A full pool says nothing about the statement.
-                Ok(Activity::Working) | Err(Failure::NotSent(NotConnected::Busy)) => {
-                    confirmed_at = Instant::now();
-                }
-                Ok(Activity::WaitingForLock | Activity::Idle) | Err(_) => {}
+            if matches!(self.activity(id).await, Ok(Activity::Working)) {
+                confirmed_at = Instant::now();
             }
         }
     }
@@ -94,7 +92,7 @@ impl Pool {
 
     pub(super) async fn activity(&self, id: u32) -> Result<Activity, Failure> {
         // MySQL's information_schema.PROCESSLIST fails while any statement has an emoji.
-        let rows = self.query(b"SHOW PROCESSLIST").await?;
+        let rows = self.query_as_supervisor(b"SHOW PROCESSLIST").await?;
         let is_own = |row: &&Row| row.get_opt("Id") == Some(Ok(id));
         let Some(row) = rows.iter().find(is_own) else { return Ok(Activity::Idle) };
         let text = |column: &str| row.get_opt::<Vec<u8>, _>(column).and_then(Result::ok);
@@ -110,7 +108,16 @@ impl Pool {
 
     /// The result is ignored: the outcome of the killed statement shows whether it worked.
     async fn kill_query(&self, id: u32) {
-        let _ = self.query(format!("KILL QUERY {id}").as_bytes()).await;
+        let _ = self.query_as_supervisor(format!("KILL QUERY {id}").as_bytes()).await;
+    }
+
+    /// Uses an additional connection if the pool stays full, as it may with supervised statements.
+    async fn query_as_supervisor(&self, statement: &[u8]) -> Result<Vec<Row>, Failure> {
+        let borrowed = match timeout(POOL_WAIT_MAX, self.borrow(None)).await {
+            Ok(borrowed) => borrowed,
+            Err(_) => self.borrow_from(&self.0.supervisor_permit, None).await,
+        };
+        Ok(self.run(borrowed, statement, None, usize::MAX).await?.rows)
     }
 
     fn kill_in_background(&self, id: u32) {
