@@ -66,7 +66,7 @@ pub(super) struct MysqlStore {
     held: Vec<ShardId>,
     identity: LogIdentity,
     barrier: Barrier,
-    combiner: Combiner,
+    pub(super) combiner: Combiner,
     newest: SharedReads<Newest>,
     /// The length of the histories that listings have passed.
     rows_per_id: Averages,
@@ -200,7 +200,7 @@ impl EventStore for MysqlStore {
         events: &[Event],
         timing: Timing,
     ) -> Result<Option<i64>, AppendError> {
-        self.combiner.append(self, partition, events, self.sending(timing)).await
+        self.combiner.append(partition, events, self.sending(timing)).await
     }
 
     async fn append_all(
@@ -208,7 +208,7 @@ impl EventStore for MysqlStore {
         appends: &[(Partition, Vec<Event>)],
         timing: Timing,
     ) -> Result<Option<i64>, AppendError> {
-        self.combiner.append_all(self, appends, self.sending(timing)).await
+        self.combiner.append_all(appends, self.sending(timing)).await
     }
 
     async fn are_pending(&self, firings: &[Firing]) -> Result<Vec<bool>, StoreError> {

@@ -14,7 +14,6 @@ mod hold;
 pub mod jobs;
 mod listing;
 mod row;
-mod shared_lookup;
 mod transfer;
 
 pub(super) use change::servers;
@@ -22,7 +21,6 @@ pub use change::{
     ENTITY_DELETED, Retry, begin_attempt, erase, move_on, remove, retry, retry_stuck,
     retry_stuck_in, take,
 };
-pub(super) use deletions::TimerLookup;
 pub use deletions::has_deletion;
 pub use due::{Due, addresses, due, first_due};
 pub use hold::{RAISED_BY_ITSELF, are_calls_held, hold, release};

@@ -15,7 +15,7 @@ const ON_SQLITE: [&str; 2] = [
     include_str!("../../../assets/schema/sqlite/quokka_tasks_due.sql"),
 ];
 /// The maximum number of tasks in one statement.
-pub(super) const NAMED_MAX: usize = 200;
+const NAMED_MAX: usize = 200;
 
 /// The address of the tasks that fire a command.
 pub const TIMERS: &str = "";

@@ -13,12 +13,11 @@
 //! without a turn. Statements are never killed, because they may be committing.
 
 use super::append_all::{self, Outcome, Sending, Support, fence_of};
+use super::task_lookup::{TaskLookup, needed_effects};
 use super::{cross_shard, guards, tasks};
-use crate::store::SqlStore;
 use crate::store::error::AppendError;
 use crate::store::mysql::pool::{LockWait, Pool, Tables};
 use crate::store::mysql::statement::{self, FenceCheck, Rows};
-use crate::store::tasks::TimerLookup;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quokka_core::tasks::Effects;
@@ -55,7 +54,7 @@ struct Inner {
     pool: Pool,
     identity: LogIdentity,
     support: Support,
-    timers: TimerLookup,
+    task_lookup: TaskLookup,
     /// The turns of all tables together.
     turns: Arc<Semaphore>,
     state: Mutex<State>,
@@ -94,23 +93,26 @@ impl Combiner {
     pub(crate) fn new(pool: Pool, identity: LogIdentity) -> Combiner {
         Combiner(Arc::new(Opaque::new(Inner {
             turns: Arc::new(Semaphore::new(pool.writes_max().max(TURNS))),
+            task_lookup: TaskLookup::new(pool.clone()),
             pool,
             identity,
             support: Support::default(),
-            timers: TimerLookup::default(),
             state: Mutex::default(),
         })))
+    }
+
+    pub(in crate::store::mysql) fn task_lookup(&self) -> &TaskLookup {
+        &self.0.task_lookup
     }
 
     /// Writes the events of several partitions atomically, without sharing a statement.
     pub(crate) async fn append_all(
         &self,
-        store: &dyn SqlStore,
         appends: &[(Partition, Vec<Event>)],
         sending: Sending,
     ) -> Outcome {
         let effects = Effects::of_all(appends).in_database(&self.0.identity);
-        let effects = self.0.timers.needed(store, effects).await?;
+        let effects = needed_effects(effects, &[self.task_lookup()]).await?;
         let Inner { pool, support, .. } = &**self.0;
         append_all::append_all(pool, support, appends, &effects, sending).await
     }
@@ -118,7 +120,6 @@ impl Combiner {
     /// Writes one append, possibly in a shared statement.
     pub(crate) async fn append(
         &self,
-        store: &dyn SqlStore,
         partition: &Partition,
         events: &[Event],
         sending: Sending,
@@ -130,7 +131,7 @@ impl Combiner {
         }
         let (archive, guards) = (fence_of(events), Guards::of(events).cloned());
         let effects = Effects::of(partition, events).in_database(&self.0.identity);
-        let effects = self.0.timers.needed(store, effects).await?;
+        let effects = needed_effects(effects, &[self.task_lookup()]).await?;
         let append = Append { rows, count: events.len(), archive, guards, effects, sending };
         if self.0.is_isolated(partition) {
             return self.0.insert(&append).await;

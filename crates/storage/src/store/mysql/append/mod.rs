@@ -9,4 +9,5 @@ pub(super) mod cross_shard;
 pub(super) mod gap_guards;
 pub(super) mod group_commit;
 pub(super) mod guards;
+pub(super) mod task_lookup;
 pub(super) mod tasks;

@@ -7,10 +7,10 @@ use crate::store::error::{AppendError, StoreError};
 use crate::store::events::event_weight;
 use crate::store::mysql::append::append_all::{fence_of, tables_of};
 use crate::store::mysql::append::cross_shard;
+use crate::store::mysql::append::task_lookup::needed_effects;
 use crate::store::mysql::failures::append_error;
 use crate::store::mysql::newest;
 use crate::store::mysql::store::MysqlStore;
-use crate::store::tasks::TimerLookup;
 use crate::store::{
     Content, End, EventStore, Heads, KeptState, Listing, LogNow, StateChain, Timing, WithChain,
 };
@@ -38,8 +38,6 @@ pub(in crate::store::mysql) struct VitessStore {
     pub(super) copied_fence: Mutex<Option<u64>>,
     /// Whether the store was opened for reading only.
     pub(super) changes_nothing: bool,
-    /// For appends to several partitions. It reads all database shards.
-    timers: TimerLookup,
     _watching: AbortOnDropHandle<()>,
 }
 
@@ -48,13 +46,7 @@ impl VitessStore {
         let shards = Arc::new(shards);
         let watching = Component::DatabaseShards
             .spawn(shards.clone(), |shards| async move { shards.watch().await });
-        VitessStore {
-            shards,
-            copied_fence: Mutex::default(),
-            changes_nothing,
-            timers: TimerLookup::default(),
-            _watching: watching,
-        }
+        VitessStore { shards, copied_fence: Mutex::default(), changes_nothing, _watching: watching }
     }
 
     /// Queries the database shard of each item, and returns the results in the order of the items.
@@ -213,7 +205,9 @@ impl EventStore for VitessStore {
         let indexes: Vec<usize> = groups.into_keys().collect();
         let store = layout.of(partition.shard);
         let effects = Effects::of_all(appends).in_database(self.identity());
-        let effects = self.timers.needed(self, effects).await?;
+        let lookup_of = |index: &usize| layout.stores[*index].combiner.task_lookup();
+        let lookups = Vec::from_iter(indexes.iter().map(lookup_of));
+        let effects = needed_effects(effects, &lookups).await?;
         let steps = cross_shard::steps(appends, &layout.names, layout.count, &effects);
         let tables = tables_of(appends);
         let append = cross_shard::send(&store.pool, &tables, &steps, store.statement_max());
