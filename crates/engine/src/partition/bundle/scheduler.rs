@@ -275,13 +275,9 @@ impl BundleContext {
             tried => tried,
         };
         // If no bundle got a result, one of them uses up the size limit. Smaller groups isolate it.
-        let is_done = match tried {
-            Ok(AttemptResult::Done) => {
-                group.bundles.iter().any(|bundle| bundle.has_responded() || bundle.goes_alone)
-            }
-            _ => matches!(tried, Ok(AttemptResult::Blocked)),
-        };
-        if is_done && matches!(tried, Ok(AttemptResult::Done)) {
+        let has_progressed = matches!(tried, Ok(AttemptResult::Done))
+            && group.bundles.iter().any(|bundle| bundle.has_responded() || bundle.goes_alone);
+        if has_progressed {
             // Those that were left out have only waited for the others.
             group.bundles.iter_mut().for_each(Bundle::end_wait);
         }
@@ -289,6 +285,7 @@ impl BundleContext {
         for bundle in &mut group.bundles {
             self.note_outage(bundle, failure.as_ref());
         }
+        let is_done = has_progressed || matches!(tried, Ok(AttemptResult::Blocked));
         let failures = self.queue.note(is_done, failure);
         let go_alone = match tried {
             Ok(AttemptResult::Done | AttemptResult::TooMany | AttemptResult::Blocked) => false,

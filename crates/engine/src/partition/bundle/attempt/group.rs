@@ -366,7 +366,12 @@ impl Group {
             .iter()
             .map(|partition| Some((partition.clone(), self.context.registry.turn_of(partition)?)))
             .collect();
-        let wait_max = if self.is_alone() { ALONE_WAIT_MAX } else { GROUP_WAIT_MAX };
+        let wait_max = match (self.is_alone(), self.plan.partitions.len()) {
+            // It holds no other turn meanwhile, so it keeps its place until its deadline.
+            (true, 1) => Duration::MAX,
+            (true, _) => ALONE_WAIT_MAX,
+            (false, _) => GROUP_WAIT_MAX,
+        };
         match Turns::take(turns.ok_or(AttemptResult::HeldUp)?, &self.context.turns_gate, wait_max)
             .await
         {

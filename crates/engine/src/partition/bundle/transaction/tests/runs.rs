@@ -285,6 +285,18 @@ async fn bulk_transactions_that_a_group_leaves_out_lose_no_time() {
     assert_eq!(responses.iter().find(|it| !it.starts_with('v')), None);
 }
 
+/// Each group has one transaction, and starts while the previous one commits.
+#[tokio::test(start_paused = true)]
+async fn a_lone_transaction_keeps_its_place_behind_a_slow_commit() {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    let fixture = Fixture::new().await;
+    let node = fixture.node_with(TIMEOUT, 1000);
+    *fixture.store.append_takes.lock() = TIMEOUT * 47 / 100;
+    let lines = (0..20).map(|_| ("a".to_owned(), "slow 100".to_owned()));
+    let (responses, _) = fixture.run_all(&node, lines).await;
+    assert_eq!(responses.iter().find(|it| !it.starts_with('v')), None);
+}
+
 /// The clock stands still while a handler runs, so no timeout can start the second group.
 #[tokio::test(start_paused = true)]
 async fn read_only_transactions_run_concurrently() {
