@@ -8,13 +8,18 @@ use super::reader::Reader;
 use super::scan::COMMIT_MICROS;
 use super::table::of_events;
 use super::{Cells, Dialect, KeptState, Sql, SqlStore, StoreError};
+use futures_util::future::try_join_all;
 use quokka_core::{CommandId, EntityId, EntityType, Head, Version};
+use std::iter::once;
 
 /// The average number of rows per id up to which histories are short.
 pub(crate) const SHORT_MAX: usize = 4;
 /// The number of rows that are read for each requested id, if histories are short and if not.
 const SHORT_ROWS_PER_ID: usize = 2;
 const LONG_ROWS_PER_ID: usize = 8;
+/// The rows of a page are read by concurrent statements for this many ids each. Neighboring ids are
+/// far apart in the table, so a statement waits for the disk at each row that is not cached.
+const IDS_PER_READ: usize = 250;
 /// The size limit of the states of one page.
 const BYTES_MAX: usize = 8 << 20;
 
@@ -83,7 +88,30 @@ pub(crate) async fn newest_after(
     let Some(ids) = with_short_histories(store, entity_type, after, limit).await? else {
         return newest_of_long_histories(store, entity_type, after, limit).await;
     };
-    let Some(last) = ids.last() else { return Ok(Vec::new()) };
+    let ends = Vec::from_iter(ids.chunks(IDS_PER_READ).filter_map(<[EntityId]>::last));
+    let starts = once(after).chain(ends.iter().copied());
+    let read = |(after, last)| newest_between(store, entity_type, after, last, limit);
+    let parts = try_join_all(starts.zip(ends.iter().copied()).map(read)).await?;
+    let mut found = Vec::from_iter(parts.into_iter().flatten());
+    found.sort_unstable_by(|one, other| one.head.entity_id.cmp(&other.head.entity_id));
+    let mut found = found.into_iter().peekable();
+    let with_row = |id: EntityId| {
+        // These were created between the two statements.
+        while found.next_if(|row| row.head.entity_id < id).is_some() {}
+        let row = found.next_if(|row| row.head.entity_id == id);
+        (id, row)
+    };
+    Ok(ids.into_iter().map(with_row).collect())
+}
+
+/// The newest rows of the ids above `after` and up to `last`, in a page of `limit` ids.
+async fn newest_between(
+    store: &dyn SqlStore,
+    entity_type: &EntityType,
+    after: &EntityId,
+    last: &EntityId,
+    limit: usize,
+) -> Result<Vec<NewestRow>, StoreError> {
     let table = by_version(store.dialect(), entity_type);
     let rows = limit * SHORT_ROWS_PER_ID + 1;
     let columns = columns(store.dialect(), BYTES_MAX / rows);
@@ -100,15 +128,7 @@ pub(crate) async fn newest_after(
         newest.pop_if(|_| is_cut);
         found.extend(newest);
     }
-    found.sort_unstable_by(|one, other| one.head.entity_id.cmp(&other.head.entity_id));
-    let mut found = found.into_iter().peekable();
-    let with_row = |id: EntityId| {
-        // These were created between the two statements.
-        while found.next_if(|row| row.head.entity_id < id).is_some() {}
-        let row = found.next_if(|row| row.head.entity_id == id);
-        (id, row)
-    };
-    Ok(ids.into_iter().map(with_row).collect())
+    Ok(found)
 }
 
 async fn newest_of_long_histories(
