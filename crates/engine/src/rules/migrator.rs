@@ -5,6 +5,7 @@
 //! records its progress, so that another node can resume.
 
 use super::stored::{PAGE, Stored};
+use super::unique_index;
 use crate::cluster::{Cluster, RequestSender};
 use crate::partition::{Command, CommandError, Partitions, WhenFull};
 use quokka_core::{
@@ -225,8 +226,9 @@ impl Migrator {
         for (entity_type, rules) in self.rules().await? {
             if !is_own(&entity_type) {
                 continue;
-            } else if let Some(after) = &rules.progress.reshaped_to {
-                let stored = Stored { store, log, entity_type: &entity_type };
+            }
+            let stored = Stored { store, log, entity_type: &entity_type };
+            if let Some(after) = &rules.progress.reshaped_to {
                 let window = windows.entry(entity_type.clone()).or_insert(STEP_ITEMS_MIN);
                 self.migrate_page(stored, &rules, after, window).await?;
                 has_worked = true;
@@ -235,7 +237,7 @@ impl Migrator {
                     if index.generation < unique::first_generation(rules.revision)
                         && Some(&index) != rules.index.as_ref()
                     {
-                        unique::remove(store, &index).await?;
+                        unique_index::remove(stored, &index).await?;
                     }
                 }
                 cleared.insert(entity_type, rules);

@@ -18,8 +18,8 @@ use quokka_core::{CollectTree, EntityId, Event, Partition, SystemCommand};
 use quokka_handler::Handlers;
 use quokka_platform::pacing::Background;
 use quokka_storage::log::{DocumentScan, ReadStart};
-use quokka_storage::store::unique;
 use quokka_storage::store::unique_builds::{self, Build};
+use quokka_storage::store::{StoreError, unique};
 use std::collections::{BTreeMap, HashMap};
 
 /// The build fails immediately once more than this many documents appear to be incompatible.
@@ -130,7 +130,7 @@ impl<'b> Building<'b> {
     pub(super) async fn abandon(&mut self, may_resume: bool) -> Result<(), RulesError> {
         if !may_resume || self.saved.is_none() {
             self.keep().await?;
-            unique::remove(self.stored.store, &self.index).await?;
+            remove(self.stored, &self.index).await?;
         }
         Ok(())
     }
@@ -219,6 +219,19 @@ impl<'b> Building<'b> {
         let now = unique_builds::of(store, entity_type).await;
         let is_taken_over = now.is_ok_and(|now| now.owner != saved.owner);
         Err(if is_taken_over { RulesError::Overtaken } else { error.into() })
+    }
+}
+
+/// Deletes an obsolete index, and yields to clients meanwhile. Does nothing if the index is active.
+pub(super) async fn remove(stored: Stored<'_>, index: &UniqueIndex) -> Result<(), StoreError> {
+    let mut from = 0;
+    loop {
+        let throttle = stored.log.throttle(Background::UniqueBuild);
+        let Some(last) = unique::remove_some(stored.store, index, from).await? else {
+            return Ok(());
+        };
+        from = last;
+        throttle.pause().await;
     }
 }
 

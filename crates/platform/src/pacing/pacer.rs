@@ -40,7 +40,7 @@ pub enum Background {
     QueryScan,
     /// Fires a backlog of timers.
     Timers,
-    /// Fills a unique index.
+    /// Fills or removes a unique index.
     UniqueBuild,
     /// Fills a view.
     ViewBuild,

@@ -212,24 +212,26 @@ pub async fn indexes(
     }
 }
 
-/// Deletes an obsolete index. Does nothing if the index is active.
-pub async fn remove(store: &dyn SqlStore, index: &UniqueIndex) -> Result<(), StoreError> {
-    let (is_of, mut after) = (is_of(index), 0);
-    loop {
-        let is_next = format!("{is_of} AND value >= '{after:032x}'");
-        let select =
-            format!("SELECT value FROM {TABLE} WHERE {is_next} ORDER BY value LIMIT {ROWS_MAX}");
-        let Some(last) = store.select(Sql::plain(select), usize::MAX).await?.pop() else {
-            return Ok(());
-        };
-        let last = ValueHash::from_str_radix(&Reader(last.into_iter()).text("value")?, 16);
-        after = last.map_err(|_| StoreError::unreadable("value"))?;
-        let delete = format!(
-            "DELETE FROM {TABLE} WHERE {is_next} AND value <= '{after:032x}' \
-             AND NOT EXISTS (SELECT 1 FROM quokka_rules WHERE {is_of})"
-        );
-        if store.execute(vec![Sql::plain(delete)]).await? == 0 {
-            return Ok(());
-        }
-    }
+/// Deletes the next values of an obsolete index, starting at `from`. Returns where to continue, or
+/// `None` at the end. Does nothing if the index is active.
+pub async fn remove_some(
+    store: &dyn SqlStore,
+    index: &UniqueIndex,
+    from: ValueHash,
+) -> Result<Option<ValueHash>, StoreError> {
+    let is_of = is_of(index);
+    let is_next = format!("{is_of} AND value >= '{from:032x}'");
+    let select =
+        format!("SELECT value FROM {TABLE} WHERE {is_next} ORDER BY value LIMIT {ROWS_MAX}");
+    let Some(last) = store.select(Sql::plain(select), usize::MAX).await?.pop() else {
+        return Ok(None);
+    };
+    let last = ValueHash::from_str_radix(&Reader(last.into_iter()).text("value")?, 16);
+    let last = last.map_err(|_| StoreError::unreadable("value"))?;
+    let delete = format!(
+        "DELETE FROM {TABLE} WHERE {is_next} AND value <= '{last:032x}' \
+         AND NOT EXISTS (SELECT 1 FROM quokka_rules WHERE {is_of})"
+    );
+    let deleted = store.execute(vec![Sql::plain(delete)]).await?;
+    Ok((deleted > 0).then_some(last))
 }
