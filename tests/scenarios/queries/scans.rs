@@ -1,6 +1,7 @@
 //! The budget of scans, the fields that queries can name, and live queries.
 
 mod long_reads;
+mod spare_columns;
 
 use super::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -112,6 +112,14 @@ pub enum Fetch {
     /// Only the values of these columns, and of those that the rows are sorted by. Null may replace
     /// the others.
     Only(ColumnSet),
+    /// Likewise, and those of the `spare` columns. The state is needed only of a row that has null
+    /// in one of those, or has a value that does not fit its column.
+    SpareOrState {
+        /// The other columns.
+        used: ColumnSet,
+        /// At least one.
+        spare: ColumnSet,
+    },
 }
 
 /// Rows that were looked up by key.

@@ -9,6 +9,7 @@ mod added_indexes;
 mod branches;
 mod cells;
 mod elements;
+mod fetch;
 mod groups;
 mod pagination;
 mod removal;
@@ -32,10 +33,8 @@ use super::{
 };
 use crate::catalog::{OFFSET_KEY, OFFSETS};
 use crate::collection::documents::{self, ScalarField};
-use crate::definition::spare::is_spare;
 use crate::definition::value::Value;
 use crate::definition::{ColumnSet, Definition, KEY};
-use crate::offload::offload;
 use crate::rows::merge::Document;
 use crate::sink::origin_text::OriginText;
 use crate::sink::query::{
@@ -230,52 +229,8 @@ impl Database {
         Ok(selected.into_iter().map(mark_cut).collect())
     }
 
-    /// Returns the rows that `select` chooses among all, and whether there may be more.
-    async fn documents(
-        &self,
-        fetch: Fetch,
-        select: impl FnOnce(SelectStatement) -> Sql,
-    ) -> Result<(Vec<Document>, bool), SinkError> {
-        let mut all = Statement::select();
-        all.from(name(&self.table)).column(KEY);
-        for (at, (column, path)) in
-            self.columns.iter().zip(self.definition.columns.keys()).enumerate()
-        {
-            let is_unused = match fetch {
-                Fetch::All => false,
-                Fetch::Values => is_spare(path),
-                Fetch::Only(used) => used >> at & 1 == 0,
-            };
-            all.expr(if is_unused { Expr::cust("NULL") } else { Expr::col(name(column)) });
-        }
-        if fetch == Fetch::All {
-            all.columns([REVISION, ORIGIN]);
-        }
-        let (rows, is_cut) = self.select_rows(select(all)).await?;
-        // Of the large cells, only the origin is parsed.
-        let origins = rows.iter().filter_map(|cells| cells.get(self.columns.len() + 2)?.as_ref());
-        let bytes = origins.map(String::len).sum();
-        let documents = rows.into_iter().map(|cells| self.read_row(cells));
-        let documents = offload(bytes, || documents.collect::<Option<_>>()).await;
-        Ok((documents.ok_or_else(|| self.unreadable())?, is_cut))
-    }
-
     fn unreadable(&self) -> SinkError {
         SinkError::new(format!("a row of {} cannot be read", self.table))
-    }
-
-    fn read_row(&self, cells: Cells) -> Option<Document> {
-        let mut cells = cells.into_iter();
-        let mut document = Document { key: cells.next()??, ..Document::default() };
-        document.values.reserve(self.columns.len());
-        for (kind, cell) in self.definition.columns.values().zip(&mut cells) {
-            document.values.push(read_cell(cell, *kind)?);
-        }
-        if let (Some(revision), Some(origin)) = (cells.next(), cells.next()) {
-            document.revision = revision?.parse().ok()?;
-            document.origin = self.origins.decode(&origin?, &document.key, &document.values)?;
-        }
-        Some(document)
     }
 }
 

@@ -168,7 +168,19 @@ impl<'s> Evaluation<'s> {
                 Field::Column(_) | Field::Key => 0,
             }
         };
-        Fetch::Only(used.into_iter().fold(0, |all, field| all | stored(field)))
+        let used = used.into_iter().fold(0, |all, field| all | stored(field));
+        match self.columns.spare_columns() {
+            spare @ 1.. if self.needs_only_values() => Fetch::SpareOrState { used, spare },
+            _ => Fetch::Only(used),
+        }
+    }
+
+    /// Whether it uses nothing of a state but the values of the virtual columns.
+    fn needs_only_values(&self) -> bool {
+        let mut only_compares = true;
+        let mut note = |_, check: &Check<_>| only_compares &= matches!(check, Check::Passes(_));
+        self.scan.condition.for_each_check(&mut note);
+        only_compares && matches!(self.purpose, Purpose::Groups(_))
     }
 
     async fn examine_page(

@@ -2,9 +2,10 @@
 
 use crate::collection::documents;
 use crate::collection::paths::{Located, Paths};
-use crate::definition::search;
+use crate::definition::spare::marked;
 use crate::definition::value::{Kind, Value};
-use crate::query::fields::{Fields, Source};
+use crate::definition::{ColumnSet, search};
+use crate::query::fields::{Fields, Source, VirtualColumn};
 use crate::rows::merge::Document;
 use crate::sink::query::Field;
 
@@ -20,6 +21,8 @@ pub(super) struct VirtualColumns<'q> {
     paths: Paths,
     /// The keys of each path.
     pub(crate) steps: Vec<Vec<&'q str>>,
+    /// The spare column of each virtual column, if all have one.
+    spare: Option<Vec<usize>>,
     /// The fields that need to tell one object or array from another.
     keys: &'q [Field],
     words: &'q [String],
@@ -27,6 +30,7 @@ pub(super) struct VirtualColumns<'q> {
 
 /// The virtual columns of one row.
 pub(super) struct Computed<'r> {
+    /// All are missing if the row has spare columns in place of its state.
     pub(crate) located: Vec<Located<'r>>,
     /// A path that leads through arrays has an array of all that it reaches.
     pub(crate) values: Vec<Value>,
@@ -34,6 +38,14 @@ pub(super) struct Computed<'r> {
 
 fn is_in_state(fields: &Fields, field: Field) -> bool {
     fields.is_type() && !documents::is_metadata(fields.name(field))
+}
+
+/// The spare column that has the values of a virtual one. The column of a time does not show
+/// whether the time was a number, which may deserve a warning.
+fn spare_column(fields: &Fields, column: &VirtualColumn) -> Option<usize> {
+    let (at, kind) = fields.definition.column(&marked(&column.name))?;
+    let is_path = matches!(column.source, Source::State { .. });
+    (is_path && kind == column.kind && kind != Kind::Time).then_some(at)
 }
 
 /// The time that a value stands for.
@@ -57,13 +69,23 @@ impl<'q> VirtualColumns<'q> {
         }));
         let state = fields.definition.column(documents::STATE).map(|(column, _)| column);
         let paths = Paths::new(steps.iter().map(|keys| keys.iter().copied()));
-        VirtualColumns { fields, state, paths, steps, keys, words }
+        let spare = fields.paths().iter().map(|column| spare_column(fields, column)).collect();
+        VirtualColumns { fields, state, paths, steps, spare, keys, words }
+    }
+
+    /// The spare columns from which all virtual ones can be computed, or else the empty set.
+    pub(super) fn spare_columns(&self) -> ColumnSet {
+        self.spare.iter().flatten().fold(0, |all, at| all | 1 << at)
     }
 
     /// Returns `None` if their size would exceed `bytes_max`. Nested fields overlap, so that can be
     /// many times that of the state.
     pub(super) fn compute<'r>(&self, row: &'r Document, bytes_max: usize) -> Option<Computed<'r>> {
         let state = self.state.map(|column| &row.values[column]);
+        if let (Some(Value::Null), Some(spare)) = (state, &self.spare) {
+            let values = Vec::from_iter(spare.iter().map(|at| row.values[*at].clone()));
+            return Some(Computed { located: vec![Located::Missing; values.len()], values });
+        }
         let state = if let Some(Value::Json(state)) = state { state } else { "null" };
         let (located, mut values, mut bytes) = (self.paths.locate(state), Vec::new(), 0);
         for (at, column) in self.fields.paths().iter().enumerate() {

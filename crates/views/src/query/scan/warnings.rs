@@ -113,7 +113,7 @@ impl Observed {
                     if SECONDS_RANGE.contains(&milliseconds) { NULL | SECONDS } else { NULL }
                 }
                 (Source::Score, _) => NULL,
-                (_, Located::Missing) => 0,
+                (_, Located::Missing) => type_of(&computed.values[at]) & VALUES,
                 (_, field @ Located::At(json, left)) if field.is_array() => {
                     bytes += json.len();
                     let each = field.flatten(&columns.steps[at]).into_iter();

@@ -11,6 +11,7 @@
 
 use super::{DELETED, Database};
 use crate::collection::documents;
+use crate::definition::ColumnSet;
 use crate::definition::value::{Kind, Value};
 use crate::rows::merge::Document;
 use crate::sink::query::{Field, Index, Ordering, Query, Test, all_indexes, gives_order, position};
@@ -182,13 +183,17 @@ impl Rows {
 }
 
 fn with_sort_keys(fetch: Fetch, order: &[Ordering]) -> Fetch {
-    let Fetch::Only(mut columns) = fetch else { return fetch };
+    let mut keys: ColumnSet = 0;
     for ordering in order {
         if let Field::Column(column) = ordering.field {
-            columns |= 1 << column;
+            keys |= 1 << column;
         }
     }
-    Fetch::Only(columns)
+    match fetch {
+        Fetch::All | Fetch::Values => fetch,
+        Fetch::Only(used) => Fetch::Only(used | keys),
+        Fetch::SpareOrState { used, spare } => Fetch::SpareOrState { used: used | keys, spare },
+    }
 }
 
 /// MariaDB reads equal entries of an index forward. It reads a range backward, so this turns the
